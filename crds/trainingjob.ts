@@ -218,6 +218,7 @@ export type ConditionType =
   | 'Accepted'
   | 'CheckpointOverdue'
   | 'CheckpointsPersistent'
+  | 'DataPrepared'
   | 'InitialWeightsMatched'
   | 'Running'
   | 'Restarting'

@@ -12,6 +12,7 @@ export const warningConditions = {
   StepsLost: 'ProgressLost',
   BestModelLost: 'ProgressLost',
   ModelReplaced: 'ProgressLost',
+  RowsTruncated: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
   /** Stands for the reasons of a newer worker. */

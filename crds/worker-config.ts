@@ -201,11 +201,15 @@ export const workerReport = z.object({
   totalSteps: z.int(),
   /** Counts of executables, from the start of compilation until training. `step` is not known yet. */
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
+  /** Progress of tokenizing text, until compilation or training starts. */
+  tokenizedRows: z.number().optional(),
   /** Progress of downloading pretrained weights, until training starts. */
   download: z.object({ bytes: z.number(), totalBytes: z.number() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
   firstStepSeconds: z.number().optional(),
   initialWeights,
+  /** For each text dataset, the rows kept, cut and dropped, and the share of padding. */
+  data: z.array(z.string()).optional(),
   loss: z.number().optional(),
   ...validations,
   samplesPerSecond: z.number().optional(),

@@ -67,3 +67,5 @@ export function formatValidation(result: {
   const { step, metrics, isBest } = result;
   return `validation after step ${step}: ${formatMetrics(metrics)}${isBest ? ', the best so far' : ''}`;
 }
+
+export const formatInteger = (value: number) => Math.round(value).toLocaleString('en-US');

@@ -23,7 +23,11 @@ export async function validate(
     } else {
       const but = unchecked === undefined ? (result?.skipped ?? []) : [`its program was not checked: ${unchecked}`];
       const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
-      messages.push(...(result?.warnings ?? []).map((warning) => `warning: ${warning}`));
+      const data = result?.data ?? [];
+      messages.push(...data.map(({ message }) => message));
+      if (data[0] !== undefined) messages.push(`a sample, with its trained tokens in ⟦ ⟧: ${data[0].sample}`);
+      const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
+      messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
     }
   }

@@ -25,6 +25,8 @@ const copiedVerbatim = [
   'crds/trainingjob.schema.json',
   'crds/examples/custom-program.ts',
   'crds/examples/custom-program.yaml',
+  'crds/examples/hugging-face/chat.yaml',
+  'crds/examples/hugging-face/chats.jsonl',
   'crds/examples/hugging-face/commands.jsonl',
   'crds/examples/hugging-face/smollm2.yaml',
   'deploy/checkpoint-volume.yaml',

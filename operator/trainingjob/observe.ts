@@ -30,6 +30,8 @@ interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
+  /** What became of the rows of each text dataset. */
+  data?: readonly string[] | undefined;
   straggler: WorkerReport['straggler'];
   warnings: readonly ReportedWarning[];
   progress: Omit<Progress, 'time'>;
@@ -148,6 +150,7 @@ function reported(report: WorkerReport): Reported {
     attempt: job.attempt,
     overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
+    ...(report.data && { data: report.data }),
     straggler: report.straggler,
     warnings: report.warnings ?? [],
     progress: {

@@ -216,6 +216,15 @@ describe('planJob: progress', () => {
     assert.equal(succeeded?.message, 'all 2 workers stopped early, after 2 of 3 steps: it learnt nothing more');
   });
 
+  it('shows what became of the rows of the data', () => {
+    const cluster = runningCluster();
+    cluster.report = { ...report(1), data: ['training data: 9 kept', 'validation data: 1 kept'] };
+    cluster.reconcile();
+    assert.partialDeepStrictEqual(cluster.status.conditions, [
+      { type: 'DataPrepared', status: 'True', message: 'training data: 9 kept. validation data: 1 kept' },
+    ]);
+  });
+
   it('warns about poorly matching initial weights, and keeps the warning across restarts', () => {
     const cluster = runningCluster();
     const messages = [

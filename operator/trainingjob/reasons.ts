@@ -68,6 +68,7 @@ export const conditionReasons = [
   'InObjectStorage',
   'Written',
   'Loaded',
+  'Tokenized',
   'NoStraggler',
   // Warnings of workers
   ...(Object.keys(warningConditions) as WarningReason[]),

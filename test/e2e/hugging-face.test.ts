@@ -33,6 +33,8 @@ describe('the SmolLM2 example', function () {
     const { phase, ranks } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '');
     assert.deepEqual([phase, ranks.length], ['Succeeded', 2]);
     const page = read('.hayate/volume/checkpoints/models/default/smollm2/index.html');
+    assert.match(stdout, /"event":"data".*training data: 64 rows/);
+    assert.match(page, /training data: 64 rows \(prompt-completion\): \d+ kept.*% padding/);
     assert.match(page, /Before training.*After step \d+/);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
     return Number(after) / Number(before);
@@ -42,7 +44,11 @@ describe('the SmolLM2 example', function () {
     hub.token = 'secret';
     env = { ...env, HF_ENDPOINT: await hub.listen(), HF_TOKEN: hub.token, HF_HUB_CACHE: path.join(directory, 'hub') };
     writeFileSync(path.join(directory, 'smollm2.yaml'), read('smollm2.yaml').replace('HuggingFaceTB/', 'test/'));
-    await hayate('validate', 'smollm2.yaml');
+    // With one token for each character, rows exceed the length.
+    assert.match(
+      (await hayate('validate', 'smollm2.yaml')).stdout,
+      /⟦kube.*warning: training data: \d+ of 64 rows were cut/s,
+    );
     assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json']);
     assert.ok((await train()) < 1);
     assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 2);

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import type { PackedDataset } from '../data/text/sequence.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fixture, start } from '../model-files/hugging-face/testing/fine-tune.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
@@ -54,11 +55,68 @@ describe('the built-in fine-tuning programs', function () {
   it('causal-lm trains on text, and prompts with the first words of an indented document', async () => {
     const data = mkdtempSync(join(tmpdir(), 'hayate-text-'));
     try {
-      writeFileSync(join(data, 'a.txt'), '        one two  three four five six seven');
+      writeFileSync(join(data, 'a.txt'), '        one two  three four five six seven\neight nine');
       const result = await train('causal-lm', { model: fixture('llama3'), data, sequenceLength: 8, maxNewTokens: 1 });
       assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'one two three four five six');
     } finally {
       rmSync(data, { recursive: true });
+    }
+  });
+
+  for (const [engine, tag] of [
+    ['wasm', ''],
+    ['xla', ' @native'],
+  ] as const)
+    for (const model of ['llama3', 'gpt2'])
+      it(`causal-lm has the same loss and updates with and without packing, for ${model} on ${engine}${tag}`, async () => {
+        const folder = mkdtempSync(join(tmpdir(), 'hayate-packing-'));
+        try {
+          cpSync(fixture(model), folder, { recursive: true });
+          cpSync(fixture('llama3/tokenizer.json'), join(folder, 'tokenizer.json'));
+          const data = join(folder, 'a.jsonl');
+          const chats = ['ab', 'cde'].map((content) => ['user', 'assistant'].map((role) => ({ role, content })));
+          writeFileSync(data, chats.map((messages) => JSON.stringify({ messages })).join('\n'));
+          const chatTemplate = join(folder, 'a.jinja');
+          writeFileSync(chatTemplate, '{% for m in messages %}{{ m.content }}.{% endfor %}');
+          const common = { model: folder, data, validationData: data, chatTemplate, sequenceLength: 12, prompts: [] };
+          const config = model === 'gpt2' ? { embd_pdrop: 0, resid_pdrop: 0 } : {};
+          // A batch has both rows once, or else twice the sample that holds both.
+          const run = (packing: boolean) =>
+            train('causal-lm', { ...common, config, learningRate: 0.01, packing }, engine);
+          const [packed, padded] = [await run(true), await run(false)];
+          assert.deepEqual([packed.training.data.samples, padded.training.data.samples], [1, 2]);
+          for (const at of [0, -1]) {
+            const [actual, expected] = [packed, padded].map(({ measured }) => measured.at(at)!.metrics['loss']!);
+            assert.ok(Math.abs(actual! - expected!) < 1e-4, `${actual} and ${expected}`);
+          }
+        } finally {
+          rmSync(folder, { recursive: true });
+        }
+      });
+
+  it('causal-lm takes its length from the data, and holds out whole rows', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'hayate-split-'));
+    try {
+      const data = join(folder, 'a.txt');
+      const letters = [...'abcdefghijkl'];
+      const program = await loadBuiltin('causal-lm');
+      for (const [repeats, expectedLength] of [
+        [10, 16],
+        [100, 32],
+      ] as const) {
+        writeFileSync(data, letters.map((letter) => letter.repeat(repeats)).join('\n'));
+        const context = { parameters: parseParameters(program, { model: fixture('llama3'), data }) } as never;
+        const labelsOf = async (dataset: unknown) => {
+          const { numSamples, getItem } = dataset as PackedDataset;
+          const samples = await Array.fromAsync({ length: numSamples }, (_, at) => getItem(at));
+          assert.equal(samples[0]!.y.length, expectedLength);
+          return [...new Set(samples.flatMap(({ y }) => [...y].filter((id) => id > 0)))].sort((a, b) => a - b);
+        };
+        assert.deepEqual(await labelsOf(await program.validation!.data(context)), [2, 12]);
+        assert.deepEqual(await labelsOf(await program.data(context)), [3, 4, 5, 6, 7, 8, 9, 10, 11, 13]);
+      }
+    } finally {
+      rmSync(folder, { recursive: true });
     }
   });
 

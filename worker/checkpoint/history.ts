@@ -53,6 +53,8 @@ export const historySchema = z.object({
   stoppedEarly: z.string().optional(),
   /** What changed or was lost when this job resumed. Later attempts keep reporting it. */
   warnings: reportedWarnings.optional(),
+  /** What became of the rows of each text dataset. */
+  data: z.array(z.string()).optional(),
   predictions: predictions.optional(),
   memory: stepMemory.optional(),
   /** Profiled steps of rank 0. */

@@ -50,6 +50,8 @@ export interface BuildSummary extends PlanSummary {
   stepMemory?: StepMemory;
   /** The program's `initialWeights`. Only on rank 0, which broadcasts its state. */
   initialWeights?: string;
+  /** What became of the rows of each text dataset. */
+  data?: string[];
   /** Set if the program has validation data. */
   monitor?: Monitor;
   /** Whether the program validates periodically, and so stores its best model. */

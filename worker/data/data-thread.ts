@@ -17,6 +17,8 @@ export interface DataTimeouts {
   /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
   warn: (message: string) => void;
+  /** Called every few seconds while text is tokenized. */
+  onTokenized?: (rows: number) => void;
 }
 
 /** Prefetches the program's data on a dedicated thread. */
@@ -119,6 +121,7 @@ export class DataThread implements DataSource {
 
   #onMessage(message: FromData): void {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
+    if (message.kind === 'tokenizing') return this.#timeouts.onTokenized?.(message.rows);
     if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));

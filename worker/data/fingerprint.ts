@@ -6,6 +6,7 @@ import { elementsOf, isTfDataset } from './elements.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
 import { SampleError } from './sample-error.ts';
 import { isMapStyle } from './samples.ts';
+import type { DataSummary } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
 /** Digests of some fixed samples. Each is empty if it could not be read, or differs between two reads. */
@@ -30,6 +31,8 @@ export interface DataFingerprint {
   tokenizer: string;
   /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */
   randomnessProblem: string | undefined;
+  /** Of the text datasets. They are reported, and not compared. */
+  summaries: readonly DataSummary[];
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

@@ -27,5 +27,6 @@ export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined }
   /** The response to a message `'fingerprint'`. */
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
+  | { kind: 'tokenizing'; rows: number }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

@@ -29,7 +29,7 @@ import {
   sequentialIndices,
   shuffledIndices,
 } from './samples.ts';
-import { createScope, type DataScope, withScope } from './scope.ts';
+import { createScope, type DataScope, type DataSummary, withScope } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
 
@@ -47,6 +47,7 @@ const seededStream =
 
 interface ReadOptions {
   warn?: (message: string) => void;
+  progress?: DataScope['progress'];
   /** Allows loader threads for indexed datasets. */
   pool?: PoolOptions;
 }
@@ -94,7 +95,7 @@ export class ProgramData implements DataSource {
 
   /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context, options: ReadOptions = {}): Promise<ProgramData> {
-    const scope = createScope(program.maxSkippedSamples, options.warn);
+    const scope = createScope(program.maxSkippedSamples, options.warn, options.progress);
     const { value: data, isRandom: isCallRandom } = await withScope(scope, () => callData(program, context));
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
@@ -115,6 +116,12 @@ export class ProgramData implements DataSource {
       withMathRandom(undefined, 'probe', () => batches.next()),
     );
     return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, first.value ?? undefined, batches);
+  }
+
+  /** Of the first text datasets that have been opened. A job's status has room for only a few. */
+  get summaries(): DataSummary[] {
+    const all = [...this.#scope.summaries.values()];
+    return all.filter(({ warning }, at) => at < 4 || warning !== undefined).slice(0, 8);
   }
 
   /** Opens the validation data and reads some fixed samples of both datasets. Call it before training. */
@@ -145,6 +152,7 @@ export class ProgramData implements DataSource {
         firstBatch: isStream && !isReadRandom ? digestOf(digestBatches([first])) : '',
         tokenizer: takeInputs('tokenizer'),
         randomnessProblem,
+        summaries: this.summaries,
       };
     });
   }

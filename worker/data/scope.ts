@@ -2,12 +2,26 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { withoutSeed } from '../program/seeded-random.ts';
 import { SkipBudget } from './sample-error.ts';
 
+/** What became of the rows of a text dataset. */
+export interface DataSummary {
+  /** The rows kept, cut and dropped, and the share of padding. */
+  message: string;
+  /** Set if rows do not fit. */
+  warning: string | undefined;
+  /** The text of one row, with its labels marked. */
+  sample: string;
+}
+
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
 export interface DataScope {
   /** For streams and index scans. An indexed dataset throws a SampleError from `getItem` instead. */
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
   warn: (message: string) => void;
+  /** Reports how many rows have been tokenized. */
+  progress: (rows: number) => void;
+  /** One for each text dataset, however often it is opened. */
+  summaries: Map<string, DataSummary>;
   /** See {@link sharedAcrossThreads}. */
   shared: Map<string, unknown>;
   /** Class names by label. The first dataset of a program that has classes sets them. */
@@ -16,13 +30,23 @@ export interface DataScope {
 
 const storage = new AsyncLocalStorage<DataScope>();
 
-export function createScope(maxSkippedSamples = 0, log: (message: string) => void = () => {}): DataScope {
+export function createScope(
+  maxSkippedSamples = 0,
+  log: (message: string) => void = () => {},
+  progress: DataScope['progress'] = () => {},
+): DataScope {
   const logged = new Set<string>();
   const warn = (message: string) => {
     if (!logged.has(message)) log(message);
     logged.add(message);
   };
-  return { skip: new SkipBudget(maxSkippedSamples, log).skip, warn, shared: new Map() };
+  return {
+    skip: new SkipBudget(maxSkippedSamples, log).skip,
+    warn,
+    progress,
+    summaries: new Map(),
+    shared: new Map(),
+  };
 }
 
 export function withScope<T>(scope: DataScope, body: () => T): T {

@@ -27,6 +27,7 @@ async function serveData(): Promise<void> {
     { ...context, parameters: parseParameters(loaded, rawParameters) },
     {
       warn: (message) => post({ kind: 'warning', message }),
+      progress: (rows) => post({ kind: 'tokenizing', rows }),
       pool: { request, limits: loaderLimits(process.env, availableParallelism()) },
     },
   );

@@ -3,6 +3,7 @@ import { earlierJob } from '../checkpoint/jobs.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
+import type { DataSummary } from '../data/scope.ts';
 import { initialWeightsSource, matchMessages } from '../model-files/initial-weights.ts';
 import { jobIn, matchPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
@@ -15,6 +16,8 @@ import { S3Error } from '../storage/s3-client.ts';
 export interface InputCheck {
   /** Messages about skipped checks. */
   skipped: readonly string[];
+  /** What became of the rows of each text dataset. */
+  data?: readonly DataSummary[];
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
 }
@@ -31,16 +34,26 @@ export interface InputCheckRequest {
 
 /** Checks a program's first batch and its initial weights. Throws if either is invalid. */
 export async function checkInputs(
-  { program, context, data, places, onRunning }: InputCheckRequest,
-  { graph, initializers, model }: Pick<CompiledTraining, 'graph' | 'initializers' | 'model'>,
+  request: InputCheckRequest,
+  training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model'>,
 ): Promise<InputCheck> {
-  const skipped: string[] = [];
+  const { program, context, data, onRunning } = request;
+  let summaries: readonly DataSummary[] = [];
   onRunning('data');
   const noBatch = await unavailableReason(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
-    await opened.training(feedSpecs(graph), { ...context, steps: 1 }).next();
+    await opened.training(feedSpecs(training.graph), { ...context, steps: 1 }).next();
+    summaries = opened.summaries;
   });
-  if (noBatch !== undefined) skipped.push(`its data was not checked: ${noBatch}`);
+  const skipped = noBatch === undefined ? [] : [`its data was not checked: ${noBatch}`];
+  return { ...(await checkWeights(request, training, skipped)), ...(summaries.length > 0 && { data: summaries }) };
+}
+
+async function checkWeights(
+  { program, context, places, onRunning }: InputCheckRequest,
+  { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
+  skipped: string[],
+): Promise<InputCheck> {
   const source = initialWeightsSource(program, context.parameters, model);
   if (source === undefined) return { skipped };
   if (source === model.pretrained?.source?.name && !isAbsolute(source))

@@ -186,7 +186,8 @@ async function dataOf(
   context: Omit<DataContext<unknown>, 'tf'>,
 ): Promise<ProgramData | undefined> {
   try {
-    return await ProgramData.open(program, context);
+    const progress = (rows: number) => console.error(`tokenizing the data, ${rows} rows`);
+    return await ProgramData.open(program, context, { progress });
   } catch {
     return undefined;
   }

@@ -5,6 +5,10 @@ export interface Tokenizer {
   vocabSize: number;
   /** Set by `fromPretrained`. */
   eosTokenId?: number;
+  /** Jinja source. Set by `fromPretrained` if the model has one. */
+  chatTemplate?: string;
+  /** Variables of the chat template, such as `bos_token`. Set by `fromPretrained`. */
+  specialTokens?: Readonly<Record<string, string>>;
   /** Adds the special tokens of the post-processor by default. Never truncates or pads. */
   encode(text: string, options?: { addSpecialTokens?: boolean }): number[];
   /** Converts token ids back to text. */

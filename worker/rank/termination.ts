@@ -90,7 +90,9 @@ export function terminationText(termination: Termination, rank: number, last?: W
     ?.slice(0, 4)
     .map((each) => ({ ...each, message: abbreviated(each.message, 1600 / Math.min(4, last.warnings?.length ?? 1)) }));
   const report =
-    last && isLong ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, warnings } : last;
+    last && isLong
+      ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, data: undefined, warnings }
+      : last;
   const { class: cause, reason, step, blamedRank } = termination;
   const text = (message: string) =>
     JSON.stringify({

@@ -253,6 +253,8 @@ class Attempt {
       case 'compiling':
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.compiling(report.progress);
+      case 'tokenizing':
+        return telemetry.tokenizing(report.rows);
       case 'downloading':
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.downloading(report.progress);

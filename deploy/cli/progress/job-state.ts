@@ -19,6 +19,8 @@ export interface JobState {
   report?: WorkerReport;
   /** Messages about the initial weights, once they have been printed. */
   initialWeights?: readonly string[];
+  /** Summaries of the text datasets, once they have been printed. */
+  data?: readonly string[];
   /** Messages of the warnings that have been printed. */
   warned?: readonly string[];
   /** Step of the last printed validation. */
@@ -41,6 +43,7 @@ export type JobEvent =
   | ({ event: 'network'; job: string } & Network)
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
+  | { event: 'data'; job: string; messages: readonly string[] }
   | { event: 'initialWeights'; job: string; messages: readonly string[] }
   | ({ event: 'validation'; job: string; isBest: boolean } & ReportedValidation)
   | {
@@ -140,6 +143,10 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   if (initialWeights !== undefined && before.initialWeights === undefined) {
     state.initialWeights = initialWeights;
     events.push({ event: 'initialWeights', job: state.name, messages: initialWeights });
+  }
+  if (report.data !== undefined && report.data.join() !== before.data?.join()) {
+    state.data = report.data;
+    events.push({ event: 'data', job: state.name, messages: report.data });
   }
   const { network } = report;
   if (network?.nodes !== undefined && before.report?.network === undefined)

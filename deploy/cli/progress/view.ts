@@ -17,7 +17,9 @@ export function bar(share: number): string {
 export function progressLine(state: JobState, columns: number, nowMs: number): string {
   const { report } = state;
   const isTraining =
-    state.phase === 'Running' && report !== undefined && (report.compilation ?? report.download) === undefined;
+    state.phase === 'Running' &&
+    report !== undefined &&
+    (report.compilation ?? report.download ?? report.tokenizedRows) === undefined;
   if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
@@ -68,6 +70,8 @@ function waitingText(state: JobState): string {
   if (state.phase === 'Starting' && bytes < totalBytes) {
     return `${bar(bytes / totalBytes)} downloading the weights, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
   }
+  const rows = state.report?.tokenizedRows;
+  if (state.phase === 'Starting' && rows !== undefined) return `tokenizing the data, ${rows} rows`;
   if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {
     case 'Pending':
@@ -94,6 +98,8 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
       return phaseLines(event, state);
     case 'failure':
       return failureLines(event);
+    case 'data':
+      return event.messages.map((message) => `${event.job}: ${message}`);
     case 'initialWeights':
       return event.messages.map((message, at) => (at === 0 ? `${event.job}: ${message}` : `  ${message}`));
     case 'validation':

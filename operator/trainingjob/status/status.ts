@@ -27,6 +27,7 @@ export function completeStatus(
     ...desired,
     ...weightsCondition(observed),
     ...stragglerCondition(observed, desired),
+    ...dataCondition(observed),
     ...overdueCondition(observed),
     ...workerWarningConditions(observed),
   ];
@@ -44,6 +45,11 @@ function weightsCondition({ report }: Observed): DesiredCondition[] {
   return [
     { type: 'InitialWeightsMatched', status: !isPoor, reason: isPoor ? 'InitialWeightsMismatch' : 'Loaded', message },
   ];
+}
+
+function dataCondition({ report }: Observed): DesiredCondition[] {
+  if (report?.data === undefined) return [];
+  return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message: report.data.join('. ') }];
 }
 
 /** Only a saved checkpoint clears the condition. A restart does not. */

@@ -122,6 +122,10 @@ const textOptions = { tokenizer: await api.loadTokenizer(fixture('llama3/tokeniz
 const textFile = (name: string) => (bytes: Buffer) =>
   readSamples(() => api.textDataset(server.write(name, bytes), textOptions));
 const document = json({ text: 'the quick brown fox', other: [1] });
+const chat = json({ messages: ['user', 'assistant'].map((role) => ({ role, content: 'a' })) });
+const chatTemplate = "{% for at in range(messages | length) %}{{ messages[at].content + '.' }}{% endfor %}";
+const readChat = (bytes: Buffer, template: string) =>
+  readSamples(() => api.textDataset(server.write('a.jsonl', bytes), { ...textOptions, chatTemplate: template }));
 const tokenizers = readFileSync(dataFixture('tokenizers.jsonl'), 'utf8').trim().split('\n');
 
 const photo = readFileSync(new URL('../../../worker/data/image/testing/rgb.jpg', import.meta.url));
@@ -200,6 +204,10 @@ export const readers: Record<string, Reader> = {
   }),
   text: binary(document, textFile('a.txt')),
   JSONL: structured(document, textFile('a.jsonl')),
+  'JSON array': structured(json([{ prompt: 'a', completion: 'b' }]), textFile('a.json')),
+  CSV: binary(Buffer.from('text,other\n"the ""quick"" fox",1\n'), textFile('a.csv')),
+  chat: structured(chat, (bytes) => readChat(bytes, chatTemplate)),
+  'chat template': binary(Buffer.from(chatTemplate), (bytes) => readChat(chat, String(bytes))),
   gzip: binary(gzipSync(document), textFile('a.jsonl.gz')),
   tokens: binary(Buffer.alloc(64), (bytes) =>
     readSamples(() => api.tokenDataset(server.write('a.bin', bytes), { dtype: 'uint32', sequenceLength: 4 })),

@@ -9,9 +9,10 @@ import { isS3 } from '../../storage/location.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { HttpFile } from './http.ts';
+import { datasetFile } from './hub.ts';
 import { S3File } from './s3-file.ts';
 
-/** Paths, globs, directories or HTTP(S) and S3 URLs, with optional ranges such as `train-{000..127}.tar`. */
+/** Paths, globs, directories or HTTP(S), S3 and `hf://` URLs, with optional ranges like `train-{000..127}.tar`. */
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
@@ -27,13 +28,17 @@ export interface DataFile {
   stream(start?: number, end?: number): AsyncIterable<Uint8Array>;
 }
 
-export const isRemote = (location: string | URL): boolean => /^(https?|s3):\/\//i.test(String(location));
+export const isRemote = (location: string | URL): boolean => /^(https?|s3|hf):\/\//i.test(String(location));
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
 /** @param folder which the links of a local file must not leave; by default the folder of the file */
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
+  if (/^hf:/i.test(String(file))) {
+    const { url, headers: token } = datasetFile(String(file), process.env);
+    return new HttpFile(url, { headers: token, warn: dataScope().warn });
+  }
   if (isRemote(file)) {
     const url = URL.parse(String(file));
     if (url === null) throw new ProgramError('badBatch', `${redactUrls(String(file))} is not a valid URL`);

@@ -1,116 +1,121 @@
-import { pipeline } from 'node:stream';
-import { createGunzip } from 'node:zlib';
-import { parseBoundedJson } from '../../io/json.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
-import { maxSampleValues, SampleError } from '../sample-error.ts';
-import { dataScope } from '../scope.ts';
-import { loadBlock } from '../shards/block-reader.ts';
-import type { DataFile } from '../shards/files.ts';
+import { isRecord } from '../../program/options.ts';
+import { textOf } from '../../program/program-error.ts';
+import { maxRowBytes } from './rows.ts';
 
-export const textExtensions = /\.(?:(txt|jsonl|json)(\.gz)?|(parquet))$/;
+export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
+export type TextFormat = (typeof textFormats)[number];
 
 export interface DocumentOptions {
-  /** The field of JSONL or the column of Parquet that has the text. Default: `text`. */
+  /** What a row holds. Default: detected from the columns of the first row. */
+  format?: 'messages' | 'prompt-completion' | 'text' | 'alpaca' | undefined;
+  /** The column that has the text, the completion or the messages. Default: `text`, `completion` or `messages`. */
   column?: string;
-  /** The field or column of a prompt that precedes the text and has no labels. Default: none. */
+  /** The column of a prompt that precedes the text and has no labels. Default: `prompt`. */
   promptColumn?: string;
   /** Whether each line of a `.txt` file is a document, or the whole file. Default: `line`. */
   sampleBy?: 'line' | 'document';
 }
 
-interface Document {
-  prompt?: string;
-  text: string;
+export type Message = Readonly<Record<string, unknown>> & { role: string; content: string };
+
+export interface Chat {
+  kind: 'chat';
+  messages: readonly Message[];
+  /** Leading messages that are only context, even if they are the assistant's. */
+  promptMessages: number;
+  /** For the template, such as `tools`. */
+  variables: Readonly<Record<string, unknown>>;
 }
 
-const maxDocumentBytes = 16 << 20;
-const utf8 = new TextDecoder('utf-8', { fatal: true });
+export type Document = { kind: 'text'; text: string } | { kind: 'completion'; prompt: string; text: string } | Chat;
 
-/** The documents of a file. Corrupt ones are charged to the skip budget. */
-export async function* readDocuments(file: DataFile, options: DocumentOptions): AsyncGenerator<Document> {
-  const { promptColumn, sampleBy = 'line' } = options;
-  const [extension, format, gzip, parquet] = textExtensions.exec(file.name) ?? [];
-  if (extension === undefined)
-    throw new ProgramError('badBatch', `the format of ${file.name} is unknown; name it .txt, .jsonl or .parquet`);
-  if (parquet !== undefined) return yield* parquetDocuments(file, options);
-  if (format === 'txt' && promptColumn !== undefined)
-    throw new ProgramError('badBatch', `${file.name} has no column ${promptColumn}; use JSONL or Parquet for prompts`);
-  const { skip } = dataScope();
-  const bytes = gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {});
-  let line = 1;
-  try {
-    for await (const record of records(bytes, format !== 'txt' || sampleBy === 'line')) {
-      try {
-        if (record === undefined) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
-        const text = utf8.decode(record).replace(/\r$/, '');
-        if (text.trim() !== '')
-          yield format === 'txt'
-            ? { text: checked(text) }
-            : documentOf(parseBoundedJson(text, maxSampleValues), options);
-      } catch (error) {
-        skip(new SampleError(file.name, `line ${line}`, error));
-      }
-      line += 1;
+const knownColumns = [
+  ...['messages', 'conversations', 'tools', 'chat_template_kwargs'],
+  ...['prompt', 'completion', 'text', 'instruction', 'input', 'output'],
+];
+
+export function columnsOf({ format, column, promptColumn }: DocumentOptions): string[] {
+  if (column === undefined && promptColumn === undefined) return format === 'text' ? ['text'] : knownColumns;
+  return [column ?? ['completion', 'text'], promptColumn ?? [], 'tools', 'chat_template_kwargs'].flat();
+}
+
+/** Throws if the row has none of the formats. */
+export function detectFormat(row: unknown, { format, column, promptColumn }: DocumentOptions): TextFormat {
+  if (format !== undefined) return format;
+  if (promptColumn !== undefined) return 'prompt-completion';
+  if (!isRecord(row)) return 'text';
+  if (column !== undefined) return Array.isArray(row[column]) ? 'messages' : 'text';
+  if ('messages' in row || 'conversations' in row) return 'messages';
+  if ('prompt' in row && 'completion' in row) return 'prompt-completion';
+  if ('instruction' in row && 'output' in row) return 'alpaca';
+  if ('text' in row) return 'text';
+  const expected = 'messages, prompt and completion, instruction and output, or text';
+  throw new Error(`the row has the columns ${textOf(Object.keys(row))}, but needs ${expected}`);
+}
+
+/** Throws if the row does not have the format. */
+export function documentOf(row: unknown, format: TextFormat, { column, promptColumn }: DocumentOptions): Document {
+  if (typeof row === 'string' && format === 'text') return { kind: 'text', text: checked(row) };
+  if (!isRecord(row)) throw new Error(`the format ${format} needs a row with columns, not ${textOf(row)}`);
+  const text = (name: string) => {
+    const value = row[name];
+    if (typeof value !== 'string') throw new Error(`column ${name} is not a string in ${textOf(row)}`);
+    return checked(value);
+  };
+  switch (format) {
+    case 'text':
+      return { kind: 'text', text: text(column ?? 'text') };
+    case 'messages':
+      return chatOf(row, [], messagesOf(row, column ?? ('conversations' in row ? 'conversations' : 'messages')));
+    case 'alpaca': {
+      const content = [text('instruction'), row['input'] ? text('input') : []].flat().join('\n\n');
+      return chatOf(row, [{ role: 'user', content }], [{ role: 'assistant', content: text('output') }]);
     }
-  } catch (error) {
-    if (error instanceof ProgramError) throw error;
-    skip(new SampleError(file.name, `from line ${line}`, error));
+    case 'prompt-completion': {
+      const prompt = promptColumn ?? 'prompt';
+      const completion = column ?? ('text' in row && !('completion' in row) ? 'text' : 'completion');
+      if (Array.isArray(row[prompt])) return chatOf(row, messagesOf(row, prompt), messagesOf(row, completion));
+      return { kind: 'completion', prompt: text(prompt), text: text(completion) };
+    }
   }
 }
 
-async function* parquetDocuments(file: DataFile, options: DocumentOptions): AsyncGenerator<Document> {
-  const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
-  const { skip } = dataScope();
-  const columns = [options.column ?? 'text', options.promptColumn ?? []].flat();
-  for (const group of rowGroups(file, await readFooter(file, columns))) {
-    const rowAt = await loadBlock(group);
-    for (let offset = 0; offset < group.numSamples; offset++) {
-      const row = rowAt(offset);
-      try {
-        if ('error' in row) throw new Error(row.error);
-        yield documentOf(row.value, options);
-      } catch (error) {
-        skip(new SampleError(row.file, row.position, error));
-      }
-    }
-  }
+const roles = ['system', 'developer', 'user', 'assistant', 'tool'];
+const shareGptRoles = new Map<unknown, string>([
+  ['human', 'user'],
+  ['gpt', 'assistant'],
+]);
+
+function messagesOf(row: Readonly<Record<string, unknown>>, column: string): Message[] {
+  const messages = row[column];
+  if (!Array.isArray(messages)) throw new Error(`column ${column} is not a list of messages in ${textOf(row)}`);
+  return messages.map((message: unknown, at) => {
+    if (!isRecord(message)) throw new Error(`message ${at + 1} is not an object with a role and a content`);
+    // Parquet gives every message the fields of all, with null for those that it lacks.
+    const { from, value, ...fields } = Object.fromEntries(Object.entries(message).filter(([, each]) => each !== null));
+    const { role = shareGptRoles.get(from) ?? from, content = value ?? ('tool_calls' in fields ? '' : null) } = fields;
+    if (typeof role !== 'string' || !roles.includes(role))
+      throw new Error(`message ${at + 1} has the unknown role ${textOf(role)}, and not one of ${roles.join(', ')}`);
+    if (typeof content !== 'string') throw new Error(`the content of message ${at + 1} is not a string`);
+    return { ...fields, role, content };
+  });
 }
 
-function documentOf(row: unknown, { column = 'text', promptColumn }: DocumentOptions): Document {
-  return { text: textField(row, column), ...(promptColumn !== undefined && { prompt: textField(row, promptColumn) }) };
-}
-
-function textField(row: unknown, column: string): string {
-  const value = (row as Record<string, unknown> | null)?.[column];
-  if (typeof value !== 'string') throw new Error(`column ${column} is not a string in ${textOf(row)}`);
-  return checked(value);
+function chatOf(row: Readonly<Record<string, unknown>>, prompt: Message[], completion: Message[]): Chat {
+  if (!completion.some(({ role }) => role === 'assistant')) throw new Error('the row has no assistant turn');
+  const { tools: given, chat_template_kwargs: others } = row;
+  const tools: unknown = typeof given === 'string' && given !== '' ? JSON.parse(given) : given;
+  const variables = { ...(Array.isArray(tools) && tools.length > 0 && { tools }), ...(isRecord(others) && others) };
+  return { kind: 'chat', messages: [...prompt, ...completion], promptMessages: prompt.length, variables };
 }
 
 /** A tokenizer needs hundreds of bytes for each character of the word that it is merging. */
 const maxWordLength = 1 << 20;
 
-function checked(text: string): string {
-  if (text.length > maxDocumentBytes) throw new Error(`the document exceeds ${maxDocumentBytes >> 20} MiB`);
+/** Throws if a text is too large to tokenize. */
+export function checked(text: string): string {
+  if (text.length > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
   if (text.length > maxWordLength && text.matchAll(/\s+|\S+/g).some(([word]) => word.length > maxWordLength))
     throw new Error(`the document has a word of more than ${maxWordLength} characters`);
   return text;
-}
-
-/** Yields each line, or the whole input. Unlike `readline`, it drops an oversized record and yields undefined. */
-async function* records(bytes: AsyncIterable<Uint8Array>, byLine: boolean): AsyncGenerator<Uint8Array | undefined> {
-  let parts: Uint8Array[] = [];
-  let length = 0;
-  const joined = () => (length > maxDocumentBytes ? undefined : Buffer.concat(parts));
-  for await (const chunk of bytes) {
-    for (let start = 0; start < chunk.length; ) {
-      const newline = byLine ? chunk.indexOf(0x0a, start) : -1;
-      const part = chunk.subarray(start, newline < 0 ? undefined : newline);
-      length += part.length;
-      if (length <= maxDocumentBytes) parts.push(part);
-      if (newline < 0) break;
-      yield joined();
-      [parts, length, start] = [[], 0, newline + 1];
-    }
-  }
-  if (length > 0) yield joined();
 }

@@ -14,23 +14,19 @@ export interface SequenceDataset extends IndexedDataset {
   getItem: (index: number) => Promise<TokenSequence>;
 }
 
-const ignoreIndex = -100;
+export interface PackedDataset extends IndexedDataset {
+  /** Returns the sample at a zero-based index. `position_ids` count from 0 within each document. */
+  getItem: (index: number) => Promise<{ x: { input_ids: Int32Array; position_ids: Int32Array }; y: Int32Array }>;
+}
 
-/**
- * @param tokens at most `sequenceLength + 1` ids; fewer are padded on the right
- * @param promptLength leading tokens that are not labels
- */
-export function toSequence(
-  tokens: Uint16Array | Uint32Array,
-  sequenceLength: number,
-  padId = 0,
-  promptLength = 0,
-): TokenSequence {
-  const x = new Int32Array(sequenceLength).fill(padId);
+export const ignoreIndex = -100;
+
+/** @param tokens at most `sequenceLength + 1` ids; fewer are padded on the right */
+export function toSequence(tokens: Uint16Array | Uint32Array, sequenceLength: number): TokenSequence {
+  const x = new Int32Array(sequenceLength);
   const y = new Int32Array(sequenceLength).fill(ignoreIndex);
   x.set(tokens.subarray(0, sequenceLength));
   y.set(tokens.subarray(1));
-  y.fill(ignoreIndex, 0, Math.max(0, promptLength - 1));
   return { x, y };
 }
 

@@ -47,17 +47,24 @@ describe('Text datasets', () => {
     ];
     const file = server.write('pairs.jsonl', rows.map((row) => JSON.stringify(row)).join('\n'));
     const pairs = { ...options, sequenceLength: 4, promptColumn: 'prompt' };
-    const warnings: string[] = [];
-    const dataset = withScope(
-      createScope(0, (message) => warnings.push(message)),
-      () => textDataset(file, pairs),
-    );
+    const scope = createScope();
+    const dataset = withScope(scope, () => textDataset(file, pairs));
     assert.deepEqual(await samplesOf(dataset), ['33 34 35 0 → -100 35 0 -100', '33 34 35 36 → -100 -100 -100 37']);
-    assert.match(warnings.join(), /dropped prompts of more than 4 tokens/);
-    await assert.rejects(textDataset(file, { ...pairs, packing: true }), /prompts cannot be packed/);
+    assert.deepEqual(scope.summaries.values().next().value, {
+      message:
+        'pairs.jsonl: 3 rows (prompt-completion): 1 kept, 1 cut, 1 dropped; 2 samples of 4 tokens, 12.5 % padding',
+      warning:
+        'pairs.jsonl: 1 of 3 rows were cut, and 1 of 3 rows were dropped; a sequenceLength of 6 would keep all, and it is 4',
+      sample: '"AB⟦C<eos>⟧"',
+    });
+    await assert.rejects(
+      textDataset(file, { ...pairs, sequenceLength: 1 }),
+      /nothing is left of pairs.* 6 would keep all/,
+    );
+    await assert.rejects(textDataset(file, { ...pairs, packing: true }), /cannot be concatenated/);
   });
 
-  it('packs, or truncates and pads', async () => {
+  it('concatenates, packs or pads, and splits long text', async () => {
     const file = server.write('a.txt', '\ufeffABCDE\r\n\r\nF');
     assert.deepEqual(await samplesOf(textDataset(file, options)), [
       '33 34 35 → 34 35 36',
@@ -66,17 +73,46 @@ describe('Text datasets', () => {
     ]);
     assert.deepEqual(await samplesOf(textDataset(file, { ...options, packing: false, padToken: '!' })), [
       '33 34 35 → 34 35 36',
+      '36 37 0 → 37 0 -100',
       '38 0 1 → 0 -100 -100',
     ]);
-    assert.equal((await textDataset(file, { ...options, packing: false, sampleBy: 'document' })).numSamples, 1);
+    const packed = await textDataset(file, { ...options, packing: 'best-fit' });
+    assert.equal(packed.numSamples, 2);
+    assert.deepEqual(await packed.getItem(1), {
+      x: { input_ids: Int32Array.of(36, 37, 38), position_ids: Int32Array.of(0, 1, 0) },
+      y: Int32Array.of(37, 0, 0),
+    });
+    assert.equal(
+      (await textDataset(file, { ...options, packing: false, sampleBy: 'document', sequenceLength: 16 })).numSamples,
+      1,
+    );
   });
 
-  it('reads the same samples from text, compressed JSONL over HTTP, and Parquet', async () => {
+  it('reads the same samples from text, compressed JSONL over HTTP, JSON, CSV and Parquet', async () => {
     const lines = Array.from({ length: 24 }, (_, at) => `row ${at} é`);
     const expected = await samplesOf(textDataset(server.write('a.txt', lines.join('\n')), options));
     server.write('a.jsonl.gz', gzipSync(lines.map((body) => JSON.stringify({ body })).join('\n')));
     assert.deepEqual(await samplesOf(textDataset(server.url('a.jsonl.gz'), { ...options, column: 'body' })), expected);
     assert.deepEqual(await samplesOf(textDataset(fixture('snappy.parquet'), options)), expected);
+    const array = JSON.stringify(
+      lines.map((text) => ({ text, other: [{ text: '"],\\' }] })),
+      null,
+      1,
+    );
+    assert.deepEqual(await samplesOf(textDataset(server.write('a.json', `\ufeff${array}\n`), options)), expected);
+    const csv = ['\ufefftext,other', ...lines.map((text) => `${text},"a,""\nb"`)].join('\r\n');
+    assert.deepEqual(await samplesOf(textDataset(server.write('a.csv', csv), options)), expected);
+  });
+
+  it('names the line of a corrupt row in a JSON array or a CSV file', async () => {
+    for (const [name, content, error] of [
+      ['a.json', '[\n{"text":"A"},\n\n{\n"text":1}]', /a\.json \(line 4\): column text/],
+      ['a.json', '[{"text":"A"},\n{"text":"B"}', /not closed/],
+      ['a.json', '[{"text":"A"}]\n[{"text":"B"}]', /follows the end/],
+      ['a.csv', 'text\nA\nB,C\n', /a\.csv.*line 3/],
+      ['a.csv', 'question\nA\n', /line 2.*question.*but needs messages/],
+    ] as const)
+      await assert.rejects(textDataset(server.write(name, content), options), error);
   });
 
   it('names corrupt documents and skips them up to the limit', async () => {

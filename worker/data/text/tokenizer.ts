@@ -52,36 +52,85 @@ function growthOf(step: unknown): number {
  * const encode = async (text: string) => (await loadTokenizer('/data/tokenizer.json')).encode(text);
  */
 export async function loadTokenizer(location: string | URL, options: FileOptions = {}): Promise<Tokenizer> {
+  return await openTokenizer(location, options, undefined);
+}
+
+/** Where SentencePiece prepends a space: to the text, also after each special token, or nowhere. */
+export type PrependScheme = 'first' | 'always' | 'never';
+
+/** What another thread needs to create the same tokenizer. */
+export interface TokenizerSource {
+  /** The content of tokenizer.json. */
+  text: string;
+  prependScheme: PrependScheme | undefined;
+  /** The text of the tokens that only that exact text produces, by id. */
+  specials: ReadonlyMap<number, string>;
+}
+
+/** Keyed by `encode`, which a copy of a tokenizer shares unless it encodes differently. */
+const sources = new WeakMap<object, TokenizerSource>();
+
+/** Undefined for a program's own tokenizer. */
+export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | undefined => sources.get(encode);
+
+const invalid = (name: string, cause: unknown) =>
+  cause instanceof ProgramError
+    ? cause
+    : new ProgramError('badBatch', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
+
+/** @param prependScheme replaces that of a SentencePiece tokenizer */
+export async function openTokenizer(
+  location: string | URL,
+  options: FileOptions,
+  prependScheme: PrependScheme | undefined,
+): Promise<Tokenizer> {
   const file = openFile(location, options);
-  const invalid = (cause: unknown) =>
-    cause instanceof ProgramError
-      ? cause
-      : new ProgramError('badBatch', `${file.name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
   const text = await sharedAcrossThreads(JSON.stringify(['tokenizer', location]), () =>
-    readAtMost(file.stream(), maxTokenizerBytes).then(String, (cause: unknown) => Promise.reject(invalid(cause))),
+    readAtMost(file.stream(), maxTokenizerBytes).then(String, (cause) => Promise.reject(invalid(file.name, cause))),
   );
+  return await parseTokenizer(file.name, text, prependScheme);
+}
+
+interface TokenizerJson {
+  model: { byte_fallback?: boolean; unk_token?: string; unk_id?: number };
+  added_tokens: { id: number; content: string; special?: boolean; normalized?: boolean }[];
+}
+
+export async function parseTokenizer(
+  name: string,
+  text: string,
+  prependScheme: PrependScheme | undefined,
+): Promise<Tokenizer> {
   const library = await import('@huggingface/tokenizers');
   let tokenizer: HuggingFaceTokenizer;
   let vocabulary: Map<string, number>;
+  const specials = new Map<number, string>();
   try {
-    const json = parseBoundedJson(text, maxTokenizerValues);
+    const json = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
     checkSizes(json);
-    tokenizer = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
+    const { byte_fallback, unk_token, unk_id } = json.model;
+    const metaspace = { type: 'Metaspace', replacement: '▁', prepend_scheme: prependScheme };
+    const replaced = prependScheme !== undefined && byte_fallback && { normalizer: null, pre_tokenizer: metaspace };
+    tokenizer = new library.Tokenizer({ ...json, ...replaced }, { clean_up_tokenization_spaces: false });
     vocabulary = tokenizer.get_vocab(true);
+    for (const { id, content, special, normalized } of json.added_tokens)
+      if (special && !normalized && content !== unk_token && id !== unk_id) specials.set(id, content);
   } catch (cause) {
-    throw invalid(cause);
+    throw invalid(name, cause);
   }
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
+  // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
+  const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) =>
+    tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
+  sources.set(encode, { text, prependScheme, specials });
   return {
-    location: file.name,
+    location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),
-    // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
-    encode: (input, { addSpecialTokens = true } = {}) =>
-      tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined),
+    encode,
     decode: ([...ids]) => (ids.length === 0 ? '' : tokenizer.decode(ids)),
     tokenToId: (token) => {
       const id = vocabulary.get(token);
-      if (id === undefined) throw new ProgramError('badBatch', `${file.name} has no token ${textOf(token)}`);
+      if (id === undefined) throw new ProgramError('badBatch', `${name} has no token ${textOf(token)}`);
       return id;
     },
   };

@@ -7,9 +7,9 @@ import type { GradientRule } from './rule.ts';
  * cannot be seeded per step and rank.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
-  return ({ q, k, v, mask, causal, scale, dropout, layerName }) => {
-    if (dropout === 0)
-      return tf.engine().runKernel<Tensor[]>('Attention', { q, k, v, ...(mask && { mask }) }, { causal, scale })[0];
+  return ({ q, k, v, mask, positions, causal, scale, dropout, layerName }) => {
+    const inputs = { q, k, v, ...(mask && { mask }), ...(positions && { positions }) };
+    if (dropout === 0) return tf.engine().runKernel<Tensor[]>('Attention', inputs, { causal, scale })[0];
     unfusedLayers.add(layerName);
     return undefined;
   };
@@ -26,8 +26,9 @@ export function unfusedAttentionNotes(unfusedLayers: ReadonlySet<string>): strin
 export const attention: GradientRule = ({ dy, input, inputShape, output, attrs }) => {
   let gradients: Tensor[] | undefined;
   const gradient = (index: number) => () => {
-    const mask = inputShape('mask').length > 0 && { mask: input('mask') };
-    const inputs = { q: input('q'), k: input('k'), v: input('v'), ...mask, y: output(0), logSumExp: output(1), dy };
+    const given = ['q', 'k', 'v', 'mask', 'positions'].filter((name) => inputShape(name).length > 0);
+    const forward = Object.fromEntries(given.map((name) => [name, input(name)]));
+    const inputs = { ...forward, y: output(0), logSumExp: output(1), dy };
     gradients ??= tf.engine().runKernel<Tensor[]>('AttentionGrad', inputs, attrs as never);
     return gradients[index] as Tensor;
   };

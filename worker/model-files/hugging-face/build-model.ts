@@ -11,6 +11,11 @@ export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
   sequenceLength?: number;
   /**
+   * Gives a causal language model the second input `position_ids`, which restart at 0 with each document of a sample.
+   * A token then attends only to its own document. Default: false.
+   */
+  packed?: boolean;
+  /**
    * Class names by label. Builds a classifier, whose head is newly initialized unless the pretrained one fits.
    * Default: the head of config.json.
    */
@@ -23,6 +28,7 @@ export interface BuildOptions {
 
 const buildOptions = z.strictObject({
   sequenceLength: size.optional(),
+  packed: z.boolean().default(false),
   labels: z.array(z.string()).min(1).optional(),
   lora: loraConfig.optional(),
   attentionDropout: probability.optional(),
@@ -59,12 +65,17 @@ export function buildModel(
   const { className, labels } = selectHead(config, options.labels);
   const lora = options.lora && new LoraTargets(options.lora, architecture.loraTargets);
   const { attentionDropout, sequenceLength: length } = options;
-  const nn = new Modules(tf, { initializerRange: settings.initializer_range, lora, attentionDropout });
   const sequenceLength = (maxLength: number) => {
     if (length !== undefined && length <= maxLength) return length;
     throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
   };
-  const model = tf.model(architecture.build(nn, settings, { sequenceLength, numLabels: labels?.length }));
+  if (options.packed && !isCausal(className)) throw modelError(name, `${className} cannot be packed; remove packed`);
+  const positions = options.packed
+    ? tf.input({ name: 'position_ids', shape: [length ?? 1], dtype: 'int32' })
+    : undefined;
+  const nn = new Modules(tf, { initializerRange: settings.initializer_range, lora, attentionDropout, positions });
+  const { inputs, outputs } = architecture.build(nn, settings, { sequenceLength, numLabels: labels?.length });
+  const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems = lora?.problems() ?? [];
   if (problems.length > 0) throw modelError(name, ...problems);
 
@@ -77,6 +88,8 @@ export function buildModel(
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
 }
+
+const isCausal = (className: string) => /CausalLM$|LMHeadModel$/.test(className);
 
 function selectHead({ name, architecture, settings }: ParsedConfig, labels: readonly string[] | undefined) {
   const { languageModel, classifier } = architecture.classes;
@@ -108,7 +121,7 @@ function adapterConfig(
   const heads = new Set(weights.filter(({ role }) => role === 'head').map(({ name }) => name.split('/')[0]));
   return {
     peft_type: 'LORA',
-    task_type: /CausalLM$|LMHeadModel$/.test(className) ? 'CAUSAL_LM' : null,
+    task_type: isCausal(className) ? 'CAUSAL_LM' : null,
     base_model_name_or_path: source?.name ?? null,
     revision: source?.commit ?? null,
     r: options.rank,

@@ -2,17 +2,16 @@ import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { rejectUnknownKeys } from '../../data/samples.ts';
-import { loadTokenizer } from '../../data/text/tokenizer.ts';
 import { readConfined } from '../../io/local-files.ts';
-import { isRecord } from '../../program/options.ts';
 import type { Transform } from '../../program/pixels.ts';
 import { copiedFiles } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
-import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
+import { type Json, modelError, parseConfig, parseJson } from './config.ts';
 import { maxBytesOf, openRepository } from './hub/repository.ts';
 import { imageTransforms } from './image-processor.ts';
 import { weightsFileOf } from './load-weights.ts';
+import { pretrainedTokenizer } from './tokenizer-files.ts';
 
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
@@ -76,10 +75,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     if (file.endsWith('.json')) readJson(file);
     else if (!isUtf8(read(file)) || read(file).includes(0)) throw modelError(name, `${file} is not a text file`);
   }
-  const tokenizerPath = paths.get('tokenizer.json');
-  const tokenizerConfig = paths.has('tokenizer_config.json') ? readJson('tokenizer_config.json') : {};
-  const tokenizer =
-    tokenizerPath === undefined ? undefined : await openTokenizer(tokenizerPath, tokenizerConfig, config);
+  const tokenizer = paths.has('tokenizer.json') ? await pretrainedTokenizer(paths, config) : undefined;
   let files: Record<string, string> | undefined;
   return {
     config: config.settings,
@@ -93,16 +89,4 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       return buildModel(tf, config, { source, weightsBytes, files }, buildOptions);
     },
   };
-}
-
-async function openTokenizer(path: string, { eos_token }: Json, { name, json, settings }: ParsedConfig) {
-  const tokenizer = await loadTokenizer(path);
-  const rows = Number(settings['vocab_size']);
-  if (tokenizer.vocabSize > rows) {
-    const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
-    throw modelError(name, `${problem}; call resize_token_embeddings of transformers, and save the model again`);
-  }
-  const eosToken = isRecord(eos_token) ? eos_token['content'] : eos_token;
-  const eosTokenId = typeof eosToken === 'string' ? tokenizer.tokenToId(eosToken) : [json['eos_token_id']].flat()[0];
-  return { ...tokenizer, ...(typeof eosTokenId === 'number' && { eosTokenId }) };
 }

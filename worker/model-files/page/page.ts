@@ -1,14 +1,14 @@
 import { readFileSync } from 'node:fs';
 import type { History } from '../../checkpoint/history.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
+import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
 import { recordedSeconds } from '../../timeline/replay.ts';
 import { exportProblem } from '../hugging-face/export.ts';
 import type { TrainedModel } from '../layers-format.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { type DigitLayer, digitNetwork } from './digit-network.ts';
 import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
-import { chartsOf, formatInteger, sumOver } from './run-charts.ts';
+import { chartsOf, sumOver } from './run-charts.ts';
 import { stepFigure } from './step-figure.ts';
 
 /** Opened by default when the directory is served. */
@@ -40,7 +40,7 @@ ${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new 
 <p class="job">${escapeHtml(history.job)}</p>
 <h1>${escapeHtml(headline(history, network !== undefined))}</h1>
 <p>${escapeHtml(summary(history, model))}</p>
-${validationHtml(history)}</header>
+${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
 ${network === undefined ? '' : recognizer(network)}
 ${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}

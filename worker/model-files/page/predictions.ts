@@ -1,6 +1,6 @@
 import type { Predictions } from '../../checkpoint/history.ts';
+import { formatInteger } from '../../format.ts';
 import { escapeHtml } from './chart.ts';
-import { formatInteger } from './run-charts.ts';
 
 /** A table with one row per prompt and one column per step. */
 export function completionsHtml({ completions = [] }: Predictions): string {

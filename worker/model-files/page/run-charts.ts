@@ -1,5 +1,5 @@
 import { downsample, type History, type Span, type ValidationResult } from '../../checkpoint/history.ts';
-import { formatBytes, formatMetric, formatPercent, formatSeconds, isAccuracy } from '../../format.ts';
+import { formatBytes, formatInteger, formatMetric, formatPercent, formatSeconds, isAccuracy } from '../../format.ts';
 import type { StepMemory } from '../../memory/profile.ts';
 import type { Chart } from './chart.ts';
 import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
@@ -27,7 +27,6 @@ function smoothed(spans: readonly Span[]): readonly Span[] {
   return spans.length > 64 ? smoothed(downsample(spans)) : spans;
 }
 
-export const formatInteger = (value: number) => Math.round(value).toLocaleString('en-US');
 /** Strips trailing decimal zeros from a tick label. */
 const short = (text: string) => text.replace(/(\.\d*?)0+(?!\d)/, '$1').replace(/\.(?!\d)/, '');
 const threeDigits = (value: number) => String(Number(value.toPrecision(3)));

@@ -56,6 +56,7 @@ export interface Connected {
 /** Compute thread → main thread. */
 export type FromCompute =
   | { kind: 'compiling'; progress: CompileProgress }
+  | { kind: 'tokenizing'; rows: number }
   | { kind: 'downloading'; progress: DownloadProgress }
   | StoreRequest
   | IdentifiedBuild

@@ -122,7 +122,7 @@ class Compute {
     this.#module = moduleFile(training.program, directory);
     const loaded = await loadProgram(training.program, directory, training.seed);
     const parameters = parseParameters(loaded, training.parameters);
-    const reading = readData(config, directory, (message) => this.#post({ kind: 'warning', message }));
+    const reading = readData(config, directory, (message) => this.#post(message));
     // Taken on the data thread, while this one traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.catch(() => {});
@@ -150,8 +150,12 @@ class Compute {
     const fingerprint = opened.program.data === loaded.data ? await fingerprinting : undefined;
     if (fingerprint?.randomnessProblem !== undefined)
       this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
+    const summaries = fingerprint?.summaries ?? [];
+    const truncation = summaries.flatMap(({ warning }) => warning ?? []).join('; ');
+    if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     this.#post({
       ...built,
+      ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
       identity: await identify(config, compiled, fingerprint),
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
@@ -247,7 +251,7 @@ class Compute {
 function readData(
   { training, rank, worldSize, communication, startupSeconds }: WorkerConfig,
   directory: string,
-  warn: (message: string) => void,
+  post: (message: FromCompute) => void,
 ) {
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
   const context = { rank, worldSize, batchSize: globalBatchSize / worldSize, seed, startStep: 0, startSample: 0 };
@@ -257,7 +261,8 @@ function readData(
     // Expires before the all-reduce of the peers that wait for this rank, so that the data is the reported cause.
     batchMs: 800 * communication.timeoutSeconds,
     slowMs: 30_000,
-    warn,
+    warn: (message: string) => post({ kind: 'warning', message }),
+    onTokenized: (rows: number) => post({ kind: 'tokenizing', rows }),
   };
   const reading = DataThread.open({ program, directory, rawParameters, context }, timeouts);
   reading.catch(() => {}); // the caller awaits it later

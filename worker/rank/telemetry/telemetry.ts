@@ -62,6 +62,7 @@ export class Telemetry {
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
   #sentBytes: (steps: number) => Promise<Readonly<Record<string, number>>> = async () => ({});
+  #tokenizedRows: number | undefined;
   #download: DownloadProgress | undefined;
   #firstStep = 0;
   #run: Run;
@@ -129,14 +130,22 @@ export class Telemetry {
     const report = {
       ...workerReport(this.#run),
       ...this.#compilation.status,
+      ...(this.#tokenizedRows !== undefined && { tokenizedRows: this.#tokenizedRows }),
       ...(this.#download && { download: this.#download }),
     };
-    return this.#run.rank === 0 && (report.totalSteps > 0 || (report.compilation ?? report.download) !== undefined)
+    return this.#run.rank === 0 &&
+      (report.totalSteps > 0 || (report.compilation ?? report.download ?? report.tokenizedRows) !== undefined)
       ? report
       : undefined;
   }
 
+  tokenizing(rows: number): void {
+    if (!this.#ready) this.#tokenizedRows = rows;
+    this.#context.log.info(`tokenizing the data: ${rows} rows`);
+  }
+
   compiling(progress: CompileProgress): void {
+    this.#tokenizedRows = undefined;
     this.#compilation.update(progress);
   }
 
@@ -205,6 +214,7 @@ export class Telemetry {
     for (const last of validations.slice(-1)) this.#metrics.validated(last);
     this.#firstStep = step;
     this.#download = undefined;
+    this.#tokenizedRows = undefined;
     this.#ready = true;
     this.#compilation.trainingStarted();
     if (this.#run.rank === 0 && step < this.#run.totalSteps) this.#board = this.#openBoard(step);

@@ -8,6 +8,8 @@ export interface AttentionCall {
   v: tf.Tensor4D;
   /** Boolean `[batchSize, keys]`, false for padding. */
   mask: tf.Tensor | undefined;
+  /** Int32 `[batchSize, queries]`. A causal query attends to only this many keys before its own. */
+  positions?: tf.Tensor;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
   scale: number;
@@ -53,10 +55,18 @@ function plainAttention(call: AttentionCall): tf.Tensor {
 }
 
 /** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
-function visibleKeys({ q, k, mask, causal }: AttentionCall): tf.Tensor | undefined {
+function visibleKeys({ q, k, mask, positions, causal }: AttentionCall): tf.Tensor | undefined {
   const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
   if (!causal) return unpadded;
-  const positions = (length: number) => tf.tensor1d(Float32Array.from({ length }, (_, position) => position));
-  const past = tf.cast(tf.greaterEqual(tf.reshape(positions(q.shape[1]), [-1, 1]), positions(k.shape[1])), 'float32');
-  return unpadded ? tf.mul(unpadded, past) : past;
+  const indices = (length: number) => tf.tensor1d(Float32Array.from({ length }, (_, index) => index));
+  const past = tf.cast(tf.greaterEqual(tf.reshape(indices(q.shape[1]), [-1, 1]), indices(k.shape[1])), 'float32');
+  const visible = unpadded ? tf.mul(unpadded, past) : past;
+  if (positions === undefined) return visible;
+  // Integers, since mixed precision would round large floats.
+  const integers = tf.tensor1d(
+    Int32Array.from({ length: k.shape[1] }, (_, index) => index),
+    'int32',
+  );
+  const firstKeys = tf.reshape(tf.sub(integers, positions), [-1, 1, q.shape[1], 1]);
+  return tf.mul(visible, tf.cast(tf.greaterEqual(integers, firstKeys), 'float32'));
 }

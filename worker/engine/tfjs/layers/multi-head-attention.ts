@@ -18,6 +18,11 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
   headDim?: number;
   /** Whether position i attends only to positions 0 to i. Default: false. */
   causal?: boolean;
+  /**
+   * Whether the inputs are `[x, positions]`, where `positions` is int32 `[batchSize, length]` and restarts at 0 with
+   * each document. A token then attends only to its own document. Needs `causal`. Default: false.
+   */
+  packed?: boolean;
   /** Rotary embeddings of queries and keys, for example `{ theta: 10000 }`. Default: none. */
   rotary?: Rotary;
   /** Whether the projections have biases. Default: true. */
@@ -79,18 +84,22 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   }
 
   protected forward([x, ...others]: [tf.Tensor, ...tf.Tensor[]], training: boolean): tf.Tensor {
-    const { causal = false, dropout = 0, rotary } = this.options;
+    const { causal = false, packed = false, dropout = 0, rotary } = this.options;
     const context = others.find(({ rank }) => rank === 3) ?? x;
     const [q, k, v] = this.projectInputs(x, context, training) as QueryKeyValue;
     const heads = (rows: tf.Tensor, of: tf.Tensor) =>
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
     const positioned = (tensor: tf.Tensor4D) => (rotary ? rotate(tensor, rotary) : tensor);
-    const explicitMask = others.find(({ rank }) => rank === 2);
+    // Rotary scores depend only on distances, so the positions of a packed document need no shift.
+    const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
+    const kerasMask = kerasMaskOf(context);
+    if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);
     const y = dotProductAttention({
       q: positioned(heads(this.adapt('q', x, q, training), x)),
       k: positioned(heads(this.adapt('k', context, k, training), context)),
       v: heads(this.adapt('v', context, v, training), context),
-      mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMaskOf(context),
+      mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
+      ...(positions && { positions }),
       causal,
       scale: this.headDim ** -0.5,
       dropout: training ? dropout : 0,
@@ -137,6 +146,8 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
         `${this.name} takes x, [x, mask], [x, context] or [x, context, mask], with a mask of [batchSize, ${keys}], not ${JSON.stringify(shapes)}`,
       );
     }
+    if (this.options.packed && (!this.options.causal || context !== undefined || others.length === 0))
+      throw new TypeError(`${this.name}: packed attention must be causal, and takes [x, positions]`);
     return { x, context };
   }
 

@@ -45,11 +45,17 @@ interface ModuleOptions {
   lora: LoraTargets | undefined;
   /** Overrides config.json. */
   attentionDropout: number | undefined;
+  /** The input `position_ids` of a packed model. */
+  positions: Node | undefined;
 }
 
+/** A layer, or a function that also gives one other inputs. */
+type Module = Layer | ((x: Node) => Node);
+
 /** Applies layers in order, like `nn.Sequential`. */
-export function sequential(input: Node | Node[], ...layers: Layer[]): Node {
-  return layers.reduce((x, layer) => layer.apply(x) as Node, input) as Node;
+export function sequential(input: Node | Node[], ...layers: Module[]): Node {
+  const apply = (x: Node | Node[], layer: Module) => (typeof layer === 'function' ? layer(x as Node) : layer.apply(x));
+  return layers.reduce((x, layer) => apply(x, layer) as Node, input) as Node;
 }
 
 /**
@@ -92,9 +98,9 @@ export class Modules {
     return tiedOutputHead({ name, embedding, useBias, trainable: this.#trainable });
   }
 
-  attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Layer {
+  attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
     const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true } = options;
-    const { lora, attentionDropout: dropout = options.dropout } = this.#options;
+    const { lora, positions, attentionDropout: dropout = options.dropout } = this.#options;
     const inputs = 'qkv' in projections ? [projections.qkv] : [projections.q, projections.k, projections.v];
     const units = [numHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
     const map = (weight: string, key: string, layout: WeightMapping['layout']) => {
@@ -110,7 +116,9 @@ export class Modules {
     for (const [projection, module] of adapted) this.#mapAdapter(`${name}/${projection}_`, `${name}.${module}`);
     const targets = adapted.map(([projection]) => projection as keyof typeof projections);
     const adapters = lora && { lora: { ...lora.options, targets } };
-    return multiHeadAttention({ ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer });
+    const settings = { ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer };
+    if (positions === undefined) return multiHeadAttention(settings);
+    return (x) => sequential([x, positions], multiHeadAttention({ ...settings, packed: true }));
   }
 
   embedding(name: string, inputDim: number, outputDim: number): Layer {
@@ -123,7 +131,10 @@ export class Modules {
    * GPT-2 and BERT store their positions in an `nn.Embedding` with `maxLength` rows. ViT stores them in a plain
    * parameter of shape `[1, length, features]`, which is assumed if `maxLength` is omitted.
    */
-  positionEmbedding(name: string, maxLength?: number): Layer {
+  positionEmbedding(name: string, maxLength?: number): Module {
+    const { positions } = this.#options;
+    if (positions !== undefined && maxLength !== undefined)
+      return (x) => this.add(x, sequential(positions, this.embedding(name, maxLength, x.shape.at(-1)!)));
     if (maxLength !== undefined) this.#map(name, { embeddings: 'weight' });
     else this.weights.push({ name: `${name}/embeddings`, keys: [name], layout: 'batched', role: 'backbone' });
     const options = { initializer: this.#initializer, trainable: this.#trainable };
@@ -174,7 +185,7 @@ export class Modules {
   }
 
   /** Returns `x + layers(x)`. */
-  residual(x: Node, ...layers: Layer[]): Node {
+  residual(x: Node, ...layers: Module[]): Node {
     return this.add(x, sequential(x, ...layers));
   }
 

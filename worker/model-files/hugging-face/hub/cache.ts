@@ -1,8 +1,9 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { mkdir, rename, rm, symlink, writeFile } from 'node:fs/promises';
-import { homedir, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
+import { huggingFaceHome } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
 
 export type Env = Readonly<Record<string, string | undefined>>;
@@ -16,10 +17,6 @@ export interface HubFile {
 
 /** A download that has written nothing for this long was killed. */
 const staleMs = 10 * 60_000;
-
-export function huggingFaceHome(env: Env): string {
-  return env['HF_HOME'] || join(env['XDG_CACHE_HOME'] || join(env['HOME'] || homedir(), '.cache'), 'huggingface');
-}
 
 /**
  * One model in the cache of huggingface_hub (https://huggingface.co/docs/huggingface_hub/guides/manage-cache). If the

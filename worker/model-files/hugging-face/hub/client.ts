@@ -1,12 +1,11 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { z } from 'zod';
 import { HttpFile, isTransientStatus } from '../../../data/shards/http.ts';
+import { hubAccess } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
 import { httpGet, nameOf, readAtMost } from '../../../io/http.ts';
 import { parseBoundedJson } from '../../../io/json.ts';
 import { ProgramError, textOf } from '../../../program/program-error.ts';
-import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
+import type { Env, HubFile } from './cache.ts';
 
 const apiTimeoutMs = 15_000;
 const maxResponseBytes = 16 << 20;
@@ -28,19 +27,11 @@ export class HubClient {
   readonly #isOffline: boolean;
 
   constructor(model: string, env: Env) {
-    const tokenFile = join(huggingFaceHome(env), 'token');
-    const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();
+    const { url, headers } = hubAccess(env, 'badWeights');
     this.#model = model;
-    const url = URL.parse(env['HF_ENDPOINT'] || 'https://huggingface.co');
-    if (url === null || !/^https?:$/.test(url.protocol) || url.search + url.hash !== '')
-      throw new ProgramError('badWeights', 'HF_ENDPOINT is invalid; write https://HOST, and percent-encode a password');
-    if (/[^!-~]/.test(token)) {
-      const problem = 'the Hugging Face token has a line break, a space or another invalid character';
-      throw new ProgramError('badWeights', `${problem}; correct HF_TOKEN or ${tokenFile}`);
-    }
-    this.#url = url.href.replace(/\/$/, '');
-    this.#endpoint = nameOf(url).replace(/\/$/, '');
-    this.#headers = token === '' ? {} : { authorization: `Bearer ${token}` };
+    this.#url = url;
+    this.#endpoint = nameOf(new URL(url)).replace(/\/$/, '');
+    this.#headers = headers;
     this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
   }
 

@@ -16,6 +16,7 @@ interface Problem {
   headSize: number;
   causal?: boolean;
   masked?: boolean;
+  packed?: boolean;
 }
 
 const [batch, heads] = [4, 4];
@@ -25,11 +26,14 @@ const names = ['y', 'dq', 'dk', 'dv'];
 const isAttended = (sample: number, key: number, keys: number) =>
   [key < keys / 2, key > 0.7 * keys, key % 3 !== 1, false][sample]!;
 
-/** From q, k, v, dy and the mask to y, dq, dk and dv. */
-function computationOf({ queries, keys, keyHeads, headSize, causal = false, masked }: Problem): Computation {
+/** Each sample has documents of another length. */
+const positionOf = (sample: number, query: number, queries: number) => query % Math.ceil(queries / (sample + 1) ** 2);
+
+/** From q, k, v, dy and the mask or the positions to y, dq, dk and dv. */
+function computationOf({ queries, keys, keyHeads, headSize, causal = false, masked, packed }: Problem): Computation {
   const q: TensorType = { shape: [batch, queries, heads, headSize], type: 'f32' };
   const k: TensorType = { shape: [batch, keys, keyHeads, headSize], type: 'f32' };
-  const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }) };
+  const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }), ...(packed && { positions: 4 }) };
   const attrs = { causal, scale: headSize ** -0.5 };
   return {
     values: [
@@ -37,7 +41,7 @@ function computationOf({ queries, keys, keyHeads, headSize, causal = false, mask
       k,
       k,
       q,
-      { shape: [batch, keys], type: 'i1' },
+      { shape: [batch, keys], type: packed ? 'i32' : 'i1' },
       q,
       { shape: [batch, heads, queries], type: 'f32' },
       q,
@@ -64,21 +68,28 @@ function run(client: PjrtClient, problem: Problem, precision: Target['precision'
   const mask = range(batch).flatMap((sample) =>
     range(problem.keys).map((key) => isAttended(sample, key, problem.keys)),
   );
+  const positions = range(batch).flatMap((sample) =>
+    range(problem.keys).map((at) => positionOf(sample, at, problem.keys)),
+  );
   return runComputation(
     client,
     computationOf(problem),
-    [...operandsOf(problem), Uint8Array.from(mask, Number)],
+    [...operandsOf(problem), problem.packed ? Int32Array.from(positions) : Uint8Array.from(mask, Number)],
     precision,
   );
 }
 
 const total = (terms: number[]) => terms.reduce((a, b) => a + b, 0);
 
-function formula({ queries, keys, keyHeads, headSize, causal, masked }: Problem, [q, k, v]: number[][]): number[] {
+function formula(
+  { queries, keys, keyHeads, headSize, causal, masked, packed }: Problem,
+  [q, k, v]: number[][],
+): number[] {
   return range(batch * queries * heads).flatMap((row) => {
     const [sample, query, head] = [Math.floor(row / heads / queries), Math.floor(row / heads) % queries, row % heads];
     const offsets = range(keys)
       .filter((key) => (!causal || key <= query) && (!masked || isAttended(sample, key, keys)))
+      .filter((key) => !packed || key >= query - positionOf(sample, query, queries))
       .map((key) => ((sample * keys + key) * keyHeads + Math.floor(head / (heads / keyHeads))) * headSize);
     const scores = offsets.map((at) => total(range(headSize).map((d) => q![row * headSize + d]! * k![at + d]!)));
     const weights = scores.map((score) => Math.exp(score / Math.sqrt(headSize)));
@@ -111,6 +122,19 @@ describe('the choice of an attention kernel', () => {
     assert.deepEqual(notes, []);
   });
 
+  it('is the same cuDNN call for packed documents as for a mask', () => {
+    const calls = (change: Partial<Problem>) => {
+      const { text, notes } = lowerComputation(
+        computationOf({ ...problem, keys: 16, causal: true, ...change }),
+        hopper,
+      );
+      assert.deepEqual(notes, []);
+      return text.match(/call_target_name.*/g);
+    };
+    assert.equal(calls({ packed: true })?.length, 2);
+    assert.deepEqual(calls({ packed: true }), calls({ masked: true }));
+  });
+
   const fallbacks: [Partial<Problem & Target>, RegExp][] = [
     [{ headSize: 20 }, /multiple of 8 and at most 256, but is 20/],
     [{ headSize: 160, computeCapability: 8 }, /at most 128/],
@@ -139,6 +163,7 @@ describe('plain attention @native', () => {
     { queries: 3, keys: 5, keyHeads: 4, headSize: 2, causal: true },
     { queries: 3, keys: 5, keyHeads: 1, headSize: 2, masked: true },
     { queries: 5, keys: 4, keyHeads: 2, headSize: 2, causal: true, masked: true },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, packed: true },
   ]) {
     it(`matches the formula and its finite differences for ${JSON.stringify(problem)}`, () => {
       const expected = reference(problem);
@@ -165,6 +190,7 @@ describe('cuDNN attention @gpu', () => {
     { queries: 50, keys: 77, keyHeads: 2, headSize: 128, causal: true },
     { queries: 197, keys: 197, keyHeads: 1, headSize: 80, masked: true },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, masked: true },
+    { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, packed: true },
     { queries: 16, keys: 16, keyHeads: 4, headSize: 20, causal: true },
   ]) {
     it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {

@@ -14,18 +14,27 @@ import {
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
-type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask'>;
+type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions'>;
 type AttentionAttrs = { causal: boolean; scale: number };
 
 /** Finite, and a power of two so that cuDNN's online softmax rescales it without rounding. */
 const maskedScore = -(2 ** 41);
 
+/** Hides the keys before each query's document: [B, T] to [B, T, T]. Every query still sees its own key. */
+function documentBias(positions: Tensor): Tensor {
+  const { builder } = positions;
+  const shape = [...positions.shape, sizeOf(positions, 1)];
+  const distance = sub(builder.iota(shape, 1), builder.iota(shape, 2));
+  const isVisible = compare(distance, '<=', broadcast(positions, shape, [0, 1]));
+  return select(isVisible, 0, builder.constant(maskedScore, 'f32'));
+}
+
 /**
  * Turns the key mask into a bias. cuDNN's gradients are wrong for a query whose keys are all masked. Such a query is
  * left unmasked instead, and `zeroEmptyQueries` discards its output and its gradient.
  */
-function applyMask({ q, k, v, mask }: AttentionInputs, { causal, scale }: AttentionAttrs) {
-  const operands: AttentionOperands = { q, k, v, causal, scale, bias: undefined };
+function applyMask({ q, k, v, mask, positions }: AttentionInputs, { causal, scale }: AttentionAttrs) {
+  const operands: AttentionOperands = { q, k, v, causal, scale, bias: positions && documentBias(positions) };
   if (mask === undefined) return { operands, zeroEmptyQueries: (x: Tensor) => x };
   const { builder } = q;
   const firstKey = reduce('min', select(mask, builder.iota(mask.shape, 1), Infinity), [1]);

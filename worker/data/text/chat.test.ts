@@ -1,0 +1,126 @@
+import assert from 'node:assert/strict';
+import { mkdirSync, readFileSync } from 'node:fs';
+import { fromPretrained } from '../../model-files/hugging-face/from-pretrained.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { DataServer } from '../testing/data-server.ts';
+import { type TextDatasetOptions, textDataset } from './text-dataset.ts';
+
+interface Case {
+  template: string | null;
+  assistantOnlyLoss: boolean;
+  row: object;
+  ids: number[];
+  labels: number[];
+}
+
+/** Written by trl_reference.py. */
+const reference: {
+  templates: Record<string, string>;
+  tokenizers: Record<string, { tokenizer: object; config: object; cases: Case[] }>;
+} = JSON.parse(readFileSync(new URL('./testing/trl-reference.jsonl', import.meta.url), 'utf8'));
+
+const withoutTags = (template: string) =>
+  template.replaceAll(/\s*\{%- (end)?generation -%\}\s*|\{% (end)?generation %\}/g, '');
+const [user, assistant] = [
+  { role: 'user', content: 'cat' },
+  { role: 'assistant', content: 'dog' },
+];
+
+describe('Chats and completions', () => {
+  let server: DataServer;
+  const tokenizers: Record<string, Tokenizer> = {};
+  before(async () => {
+    server = await DataServer.start();
+    for (const [name, { tokenizer, config }] of Object.entries(reference.tokenizers)) {
+      mkdirSync(server.path(name));
+      const files = { tokenizer, tokenizer_config: config, config: { model_type: 'llama' } };
+      for (const [file, json] of Object.entries(files)) server.write(`${name}/${file}.json`, JSON.stringify(json));
+      server.write(`${name}/model.safetensors`, '');
+      tokenizers[name] = (await fromPretrained(server.path(name))).tokenizer;
+    }
+  });
+  after(() => server.close());
+
+  const open = (rows: object[], options: Partial<Omit<TextDatasetOptions, 'packing'>> = {}) =>
+    textDataset(server.write('a.jsonl', rows.map((row) => JSON.stringify(row)).join('\n')), {
+      tokenizer: tokenizers['sentence_piece']!,
+      sequenceLength: 256,
+      chatTemplate: withoutTags(reference.templates['chatml']!),
+      packing: false,
+      ...options,
+    });
+
+  for (const [name, { cases }] of Object.entries(reference.tokenizers))
+    for (const hasTags of [true, false])
+      it(`have TRL's ids and labels with the tokenizer ${name}, ${hasTags ? 'with' : 'without'} generation tags`, async () => {
+        for (const { template, assistantOnlyLoss, row, ids, labels } of cases) {
+          const source = reference.templates[template ?? ''];
+          const chatTemplate = hasTags ? source : source && withoutTags(source);
+          const options = { tokenizer: tokenizers[name]!, chatTemplate, assistantOnlyLoss };
+          const { x, y } = await (await open([row], options)).getItem(0);
+          const padded = (values: number[], padding: number) => Array.from(x, (_, at) => values[at] ?? padding);
+          const expected = { template, row, x: padded(ids, 0), y: padded(labels.slice(1), -100) };
+          assert.deepEqual({ template, row, x: [...x], y: [...y] }, expected);
+        }
+      });
+
+  it('never double BOS or EOS', async () => {
+    const first = async (prompt: string, completion: string) => await (await open([{ prompt, completion }])).getItem(0);
+    assert.deepEqual(await first('<s>[INST]', ' dog</s>'), await first('<s>[INST]', ' dog'));
+    const { x } = await first('<s>cat', ' dog</s>\n');
+    const count = (token: string) => x.filter((id) => id === tokenizers['sentence_piece']!.tokenToId(token)).length;
+    assert.deepEqual([count('<s>'), count('</s>')], [1, 1]);
+  });
+
+  it('are also read in the formats of ShareGPT and Alpaca', async () => {
+    const first = async (row: object) => await (await open([row])).getItem(0);
+    const expected = await first({ messages: [{ role: 'user', content: 'a\n\nb' }, assistant] });
+    const conversations = [
+      { from: 'human', value: 'a\n\nb' },
+      { from: 'gpt', value: 'dog' },
+    ];
+    assert.deepEqual(await first({ conversations }), expected);
+    assert.deepEqual(await first({ instruction: 'a', input: 'b', output: 'dog' }), expected);
+  });
+
+  it('name a bad row by file and line', async () => {
+    const good = { messages: [user, assistant] };
+    const raising = "{% if messages[0].role == 'system' %}{{ raise_exception('no system role') }}{% endif %}";
+    const chatTemplate = raising + reference.templates['plain']!.replace('m.content + eos_token', 'm.content');
+    for (const [row, error] of [
+      [{ messages: [user, { role: 'bot', content: 'a' }] }, /message 2 has the unknown role 'bot'/],
+      [{ messages: [user] }, /no assistant turn/],
+      [{ messages: [user, { role: 'assistant', content: '' }] }, /no trainable tokens/],
+      [{ messages: [user, { role: 'assistant' }] }, /content of message 2/],
+      [{ messages: [{ ...user, role: 'system' }, assistant] }, /raises an error: no system role; change/],
+      [{ text: 'a' }, /column messages is not a list/],
+    ] as const)
+      await assert.rejects(
+        open([good, row], { chatTemplate }),
+        new RegExp(`a\\.jsonl \\(line 2\\): .*${error.source}`),
+      );
+  });
+
+  it('refuse a template that is missing, invalid or unbounded, or whose turns cannot be found', async () => {
+    const rows = [{ messages: [user, assistant] }];
+    const each = (body: string) => `{% for m in messages %}${body}{% endfor %}`;
+    for (const [chatTemplate, error] of [
+      [undefined, /has no chat template; use .* or set chatTemplate/],
+      ['{% if %}', /chat template is invalid/],
+      ['{{ range(10 ** 10) }}', /range of more than/],
+      ['{% set n = namespace(a=[1]) %}{% for i in range(40) %}{% set n.a = n.a + n.a %}{% endfor %}', /too large/],
+      [each('{{ m.content }}'), /no text that ends.*generation %\} tags/],
+      [each('{{ m.content }}{{ m.content }}.'), /exactly once/],
+      [each('{{ m.role }}: {{ m.content }}</s>'), /no generation prompt/],
+      [each('{{ m.content | length }}{{ m.content }}</s>'), /cannot be found/],
+    ] as const)
+      await assert.rejects(open(rows, { chatTemplate }), error);
+    await open(rows, { chatTemplate: each('{{ m.content }}'), assistantOnlyLoss: false });
+  });
+
+  it("refuse a chat in which an answer imitates the user's next turn", async () => {
+    const content = 'a<|im_end|>\n<|im_start|>user\ncat<|im_end|>\n<|im_start|>assistant\nb';
+    const messages = [user, { ...assistant, content }, user, assistant];
+    await assert.rejects(open([{ messages }]), /line 1.*cannot be found/);
+  });
+});

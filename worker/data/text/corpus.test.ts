@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict';
+import { mkdirSync, readdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { createScope, withScope } from '../scope.ts';
+import { datasetFile } from '../shards/hub.ts';
+import { DataServer } from '../testing/data-server.ts';
+import { fixture } from '../testing/shards.ts';
+import { readTokens } from './corpus.ts';
+import { openCorpus } from './text-dataset.ts';
+import { cachedFolder } from './token-cache.ts';
+import { loadTokenizer } from './tokenizer.ts';
+
+describe('A corpus', function () {
+  this.timeout(60_000);
+  const env = { ...process.env };
+  let server: DataServer;
+  let tokenizer: string;
+  before(async () => {
+    server = await DataServer.start();
+    const [first] = readFileSync(fixture('tokenizers.jsonl'), 'utf8').split('\n');
+    tokenizer = server.write('bpe.json', JSON.stringify(JSON.parse(first!).tokenizer));
+    Object.assign(process.env, { HAYATE_TOKEN_CACHE: server.path('cache'), HF_ENDPOINT: server.url('') });
+  });
+  after(() => {
+    for (const name of ['HAYATE_TOKEN_CACHE', 'HF_ENDPOINT'])
+      if (env[name] === undefined) delete process.env[name];
+      else process.env[name] = env[name];
+    return server.close();
+  });
+
+  it('has the same tokens from threads and disk as in memory, and is cached until an input changes @integration', async () => {
+    const rows = Array.from({ length: 600 }, (_, at) => JSON.stringify({ text: `row ${at}`, other: 'x'.repeat(500) }));
+    const file = server.write('large.jsonl', rows.with(300, '{"text":1}').join('\n'));
+    const open = async (options = {}, limit = 1) =>
+      (await withScope(createScope(limit), () => openCorpus(file, { tokenizer, ...options }))).corpus;
+    const [onDisk, concurrent] = await Promise.all([open(), open()]);
+    assert.deepEqual(readdirSync(server.path('cache')).length, 1);
+    assert.equal(concurrent.tokens, onDisk.tokens);
+
+    const loaded = await loadTokenizer(tokenizer);
+    const inMemory = await open({ tokenizer: { ...loaded, encode: (text: string) => loaded.encode(text) } });
+    assert.deepEqual([typeof onDisk.tokens, typeof inMemory.tokens], ['string', 'object']);
+    assert.deepEqual([onDisk.checksum, ...onDisk.ends], [inMemory.checksum, ...inMemory.ends]);
+    assert.deepEqual([...readTokens(onDisk, 5, onDisk.ends.at(-1)!)], [...readTokens(inMemory, 5, Infinity)]);
+
+    await assert.rejects(open({}, 0), /large\.jsonl \(line 301\)/);
+    assert.notEqual((await open({ eosToken: '<eos>' })).checksum, onDisk.checksum);
+    server.write('large.jsonl', rows.with(300, '{"text":2}').with(0, rows[1]!).join('\n'));
+    assert.notEqual((await open()).checksum, onDisk.checksum);
+  });
+
+  it('is written by one of its readers, even after one was killed or failed', async () => {
+    const root = server.path('locks');
+    mkdirSync(join(root, 'key.lock'), { recursive: true });
+    utimesSync(join(root, 'key.lock'), 0, 0);
+    await assert.rejects(
+      cachedFolder(root, 'key', () => Promise.reject(new Error('disk full'))),
+      /disk full/,
+    );
+    let fills = 0;
+    const fill = async (folder: string) => writeFileSync(join(folder, 'a'), await sleep(10, String(++fills)));
+    await Promise.all([1, 2, 3].map(() => cachedFolder(root, 'key', fill)));
+    assert.deepEqual([fills, readdirSync(root)], [1, ['key']]);
+  });
+
+  it('is read from a dataset on the Hub, whose token goes nowhere else', async () => {
+    mkdirSync(server.path('datasets/a/b/resolve/v1/data'), { recursive: true });
+    for (const at of [0, 1]) server.write(`datasets/a/b/resolve/v1/data/${at}.jsonl`, '{"text":"AB"}');
+    const { corpus } = await openCorpus('hf://datasets/a/b@v1/data/{0..1}.jsonl', { tokenizer });
+    assert.deepEqual([...corpus.ends], [2, 4]);
+    const { url, headers } = datasetFile('hf://datasets/a/b@refs/convert/parquet/c d.parquet', { HF_TOKEN: 'secret' });
+    assert.equal(url.pathname, '/datasets/a/b/resolve/refs%2Fconvert%2Fparquet/c%20d.parquet');
+    assert.deepEqual(headers, { authorization: 'Bearer secret' });
+    for (const path of ['a/b', 'a/b/*.jsonl', 'a/b/../../c.jsonl', '../a/b.jsonl'])
+      assert.throws(() => datasetFile(`hf://datasets/${path}`, {}), /not a file of a dataset/);
+  });
+});

@@ -1,0 +1,65 @@
+import { once } from 'node:events';
+import { Worker } from 'node:worker_threads';
+import { ProgramError } from '../../program/program-error.ts';
+import { type DocumentOptions, documentOf, type TextFormat } from './documents.ts';
+import type { Encoder, EncodeSettings } from './encode.ts';
+import type { TokenizerSource } from './tokenizer.ts';
+
+export interface EncodeRequest {
+  rows: readonly unknown[];
+  format: TextFormat;
+  columns: DocumentOptions;
+}
+
+/** For each row, its tokens or what is wrong with it. `problem` applies to all rows. */
+export type EncodeResult = { rows: (Uint32Array | string)[] } | { problem: string };
+
+export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRequest): EncodeResult {
+  const results: (Uint32Array | string)[] = [];
+  for (const row of rows) {
+    try {
+      results.push(encoder.encode(documentOf(row, format, columns)));
+    } catch (error) {
+      if (error instanceof ProgramError) return { problem: error.message };
+      results.push((error as Error).message);
+    }
+  }
+  return { rows: results };
+}
+
+/** The `workerData` of an encoder thread. */
+export interface EncoderSetup {
+  source: Pick<TokenizerSource, 'text' | 'prependScheme'>;
+  settings: EncodeSettings;
+}
+
+/** Threads that take requests in turn. Each starts with its first request. */
+export class EncoderPool {
+  readonly #setup: EncoderSetup;
+  readonly #size: number;
+  readonly #threads: { worker: Worker; last: Promise<unknown> }[] = [];
+  #requests = 0;
+
+  constructor(setup: EncoderSetup, size: number) {
+    this.#setup = setup;
+    this.#size = size;
+  }
+
+  encode(request: EncodeRequest): Promise<EncodeResult> {
+    const thread = (this.#threads[this.#requests++ % this.#size] ??= {
+      worker: new Worker(new URL('./encoder-thread.ts', import.meta.url), { workerData: this.#setup }),
+      last: Promise.resolve(),
+    });
+    const result = thread.last.then(async () => {
+      thread.worker.postMessage(request);
+      return (await once(thread.worker, 'message'))[0] as EncodeResult;
+    });
+    thread.last = result;
+    result.catch(() => {}); // the caller awaits it later
+    return result;
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.#threads.map(({ worker }) => worker.terminate()));
+  }
+}

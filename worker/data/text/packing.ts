@@ -1,0 +1,119 @@
+/** Where the rows of a corpus are among its tokens. */
+export interface RowIndex {
+  /** The offset after each row's last token. */
+  ends: Float64Array;
+  /** Within each row, the index of the first token that is predicted, or 0 if there is none. */
+  firstLabels: Uint32Array;
+}
+
+export interface PackingRequest {
+  sequenceLength: number;
+  /** Whether a sample may hold several rows. */
+  isPacked: boolean;
+  /** Whether a row that is too long continues in other samples, or else is cut. */
+  splitsRows: boolean;
+  /** Selects rows by index. */
+  includes: (row: number) => boolean;
+}
+
+export interface RowCounts {
+  /** Whole, though perhaps in several samples. */
+  kept: number;
+  /** Without their end. */
+  cut: number;
+  /** Without any label that fits. */
+  dropped: number;
+  /** The sequence length at which no row is cut. */
+  longest: number;
+  /** Positions of all samples that are not padding. */
+  positions: number;
+}
+
+/** A piece of n + 1 consecutive tokens takes n positions of a sample, since its last token is only a label. */
+export interface PackingPlan extends RowCounts {
+  /** The offset of each piece's first token, and its positions. The pieces of a sample are adjacent. */
+  starts: Float64Array;
+  lengths: Uint32Array;
+  /** The index after each sample's last piece. */
+  sampleEnds: Uint32Array;
+}
+
+const shared = (length: number, bytes: number) => new SharedArrayBuffer(length * bytes);
+
+/** Assigns rows to samples. The result is in shared memory, and the same on every rank. */
+export function planPacking(rows: RowIndex, request: PackingRequest): PackingPlan {
+  let count = 0;
+  const counts = forEachPiece(rows, request, () => count++);
+  const [starts, lengths] = [new Float64Array(count), new Uint32Array(count)];
+  count = 0;
+  forEachPiece(rows, request, (start, length) => {
+    starts[count] = start;
+    lengths[count++] = length;
+  });
+  const sampleOf = request.isPacked ? bestFitDecreasing(lengths, request.sequenceLength) : lengths.map((_, at) => at);
+  const numSamples = sampleOf.reduce((most, sample) => Math.max(most, sample + 1), 0);
+  const plan = {
+    ...counts,
+    starts: new Float64Array(shared(count, 8)),
+    lengths: new Uint32Array(shared(count, 4)),
+    sampleEnds: new Uint32Array(shared(numSamples, 4)),
+  };
+  sortedBy(sampleOf, numSamples).forEach((piece, at) => {
+    plan.starts[at] = starts[piece]!;
+    plan.lengths[at] = lengths[piece]!;
+    plan.sampleEnds[sampleOf[piece]!] = at + 1;
+  });
+  return plan;
+}
+
+function forEachPiece(
+  { ends, firstLabels }: RowIndex,
+  { sequenceLength, splitsRows, includes }: PackingRequest,
+  visit: (start: number, length: number) => void,
+): RowCounts {
+  const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
+  ends.forEach((end, row) => {
+    if (!includes(row)) return;
+    const start = ends[row - 1] ?? 0;
+    const length = end - start - 1;
+    counts.longest = Math.max(counts.longest, length);
+    if (firstLabels[row] === 0 || firstLabels[row]! > sequenceLength) return void counts.dropped++;
+    const used = splitsRows ? length : Math.min(length, sequenceLength);
+    counts[used < length ? 'cut' : 'kept']++;
+    counts.positions += used;
+    for (let at = 0; at < used; at += sequenceLength) visit(start + at, Math.min(sequenceLength, used - at));
+  });
+  return counts;
+}
+
+/** The bin of each item. From longest to shortest, each goes into the fullest bin with room (Ding et al., 2024). */
+function bestFitDecreasing(lengths: Uint32Array, capacity: number): Uint32Array {
+  const binOf = new Uint32Array(lengths.length);
+  const binsByRoom = new Map<number, number[]>();
+  const hasRoom = new Uint8Array(capacity + 1);
+  let bins = 0;
+  const shortfalls = lengths.map((length) => capacity - length);
+  for (const item of sortedBy(shortfalls, capacity)) {
+    const room = hasRoom.indexOf(1, lengths[item]);
+    const candidates = binsByRoom.get(room);
+    const bin = candidates?.pop() ?? bins++;
+    if (candidates?.length === 0) hasRoom[room] = 0;
+    binOf[item] = bin;
+    const left = (room < 0 ? capacity : room) - lengths[item]!;
+    if (left === 0) continue;
+    if (!binsByRoom.has(left)) binsByRoom.set(left, []);
+    binsByRoom.get(left)!.push(bin);
+    hasRoom[left] = 1;
+  }
+  return binOf;
+}
+
+/** Indices in the order of their keys, which are below `limit`. A stable counting sort. */
+function sortedBy(keys: Uint32Array, limit: number): Uint32Array {
+  const next = new Uint32Array(limit + 1);
+  for (const key of keys) next[key + 1]!++;
+  for (let key = 1; key < limit; key++) next[key]! += next[key - 1]!;
+  const order = new Uint32Array(keys.length);
+  keys.forEach((key, at) => (order[next[key]!++] = at));
+  return order;
+}

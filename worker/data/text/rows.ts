@@ -1,0 +1,197 @@
+import { pipeline } from 'node:stream';
+import { createGunzip } from 'node:zlib';
+import type { Info } from 'csv-parse';
+import { parseBoundedJson } from '../../io/json.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import { maxSampleValues, SampleError } from '../sample-error.ts';
+import { loadBlock } from '../shards/block-reader.ts';
+import type { DataFile } from '../shards/files.ts';
+
+export const textExtensions = /\.(?:(txt|jsonl|json|csv)(\.gz)?|(parquet))$/;
+export const maxRowBytes = 16 << 20;
+
+/** A record of a file. That of a `.txt` file is a string. */
+export interface Row {
+  file: string;
+  /** Such as `line 12`. */
+  position: string;
+  value: unknown;
+  /** The stored size. 0 for Parquet, whose row groups are limited as a whole. */
+  bytes: number;
+}
+
+export interface RowOptions {
+  /** The Parquet columns to read, if the file has them. */
+  columns: readonly string[];
+  sampleBy: 'line' | 'document';
+  /** Called for each corrupt row. */
+  skip: (error: SampleError) => void;
+}
+
+type Chunks = AsyncIterable<Uint8Array>;
+
+/** The bytes are undefined if there are too many. */
+interface RawRow {
+  line: number;
+  bytes: Uint8Array | undefined;
+}
+
+const utf8 = new TextDecoder('utf-8', { fatal: true });
+
+/** Streams the rows of a text, JSONL, JSON, CSV or Parquet file. */
+export async function* readRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
+  const { name } = file;
+  const [extension, format, gzip, parquet] = textExtensions.exec(name) ?? [];
+  if (extension === undefined)
+    throw new ProgramError(
+      'badBatch',
+      `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
+    );
+  if (parquet !== undefined) return yield* parquetRows(file, options);
+  const chunks = gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {});
+  let nextLine = 1;
+  try {
+    if (format === 'csv') {
+      let offset = 0;
+      for await (const { record, info } of await csvRecords(chunks)) {
+        nextLine = info.lines + 1;
+        yield { file: name, position: `line ${info.lines}`, value: record, bytes: info.bytes - offset };
+        offset = info.bytes;
+      }
+      return;
+    }
+    const rows = format === 'txt' ? lines(chunks, options.sampleBy === 'line') : jsonRows(chunks);
+    for await (const { line, bytes } of rows) {
+      nextLine = line + 1;
+      const position = `line ${line}`;
+      try {
+        if (bytes === undefined) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
+        const text = utf8.decode(bytes).replace(/\r$/, '');
+        if (text.trim() === '') continue;
+        const value = format === 'txt' ? text : parseBoundedJson(text, maxSampleValues);
+        yield { file: name, position, value, bytes: bytes.length };
+      } catch (error) {
+        options.skip(new SampleError(name, position, error));
+      }
+    }
+  } catch (error) {
+    if (error instanceof ProgramError) throw error;
+    options.skip(new SampleError(name, `from line ${nextLine}`, error));
+  }
+}
+
+async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): AsyncGenerator<Row> {
+  const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
+  const present = (await readFooter(file))?.allColumns;
+  if (present === undefined) return;
+  const selected = columns.filter((column) => present.includes(column));
+  // Without any of the columns, this fails and names those of the file.
+  for (const group of rowGroups(file, await readFooter(file, selected.length > 0 ? selected : columns))) {
+    const rowAt = await loadBlock(group);
+    for (let offset = 0; offset < group.numSamples; offset++) {
+      const row = rowAt(offset);
+      if ('error' in row) skip(new SampleError(row.file, row.position, row.error));
+      else yield { file: row.file, position: row.position, value: row.value, bytes: 0 };
+    }
+  }
+}
+
+/** The first line names the columns. `info.lines` is the last line of a record. */
+async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unknown; info: Info }>> {
+  const { parse } = await import('csv-parse');
+  async function* decoded() {
+    const decoder = new TextDecoder('utf-8', { fatal: true });
+    let lineBytes = 0;
+    for await (const chunk of chunks) {
+      // The parser's own limit does not count empty fields.
+      lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
+      if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
+      yield decoder.decode(chunk, { stream: true });
+    }
+    yield decoder.decode();
+  }
+  const parser = parse({ columns: true, info: true, skip_empty_lines: true, max_record_size: maxRowBytes });
+  return pipeline(decoded(), parser, () => {});
+}
+
+/** Collects the parts of a row. Unlike `readline`, it does not keep an oversized one. */
+class RowBuffer {
+  #parts: Uint8Array[] = [];
+  length = 0;
+
+  add(part: Uint8Array): void {
+    this.length += part.length;
+    if (this.length <= maxRowBytes) this.#parts.push(part);
+  }
+
+  take(): Uint8Array | undefined {
+    const bytes = this.length > maxRowBytes ? undefined : Buffer.concat(this.#parts);
+    [this.#parts, this.length] = [[], 0];
+    return bytes;
+  }
+}
+
+/** Yields each line, or the whole input. */
+async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
+  const buffer = new RowBuffer();
+  let line = 1;
+  for await (const chunk of chunks) {
+    for (let start = 0; start < chunk.length; ) {
+      const newline = byLine ? chunk.indexOf(0x0a, start) : -1;
+      buffer.add(chunk.subarray(start, newline < 0 ? undefined : newline));
+      if (newline < 0) break;
+      yield { line: line++, bytes: buffer.take() };
+      start = newline + 1;
+    }
+  }
+  if (buffer.length > 0) yield { line, bytes: buffer.take() };
+}
+
+/** Both JSON Lines and arrays are commonly named `.json`, so the first character decides. */
+async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  const first = await iterator.next();
+  if (first.done === true) return;
+  const head: Uint8Array = first.value;
+  async function* all() {
+    yield head;
+    yield* { [Symbol.asyncIterator]: () => iterator };
+  }
+  try {
+    yield* /^\s*\[/.test(Buffer.from(head.subarray(0, 4096)).toString()) ? elements(all()) : lines(all(), true);
+  } finally {
+    await iterator.return?.();
+  }
+}
+
+/** Finds the elements of an array without parsing it, since the file may be larger than memory. */
+async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
+  const buffer = new RowBuffer();
+  let [depth, line, firstLine] = [0, 1, 0];
+  let [isInString, isEscaped, hasEnded] = [false, false, false];
+  for await (const chunk of chunks) {
+    let start = 0;
+    for (let at = 0; at < chunk.length; at++) {
+      const character = String.fromCharCode(chunk[at]!);
+      if (character === '\n') line++;
+      if (isInString) {
+        isInString = isEscaped || character !== '"';
+        isEscaped = !isEscaped && character === '\\';
+      } else if (character <= ' ') continue;
+      else if (hasEnded) throw new Error('text follows the end of the array');
+      else if (depth === 0) [depth, start] = [Number(character === '['), at + 1];
+      else if (depth === 1 && (character === ',' || character === ']')) {
+        buffer.add(chunk.subarray(start, at));
+        yield { line: firstLine || line, bytes: buffer.take() };
+        [start, firstLine, hasEnded] = [at + 1, 0, character === ']'];
+      } else {
+        firstLine ||= line;
+        if (character === '"') isInString = true;
+        else if (character === '{' || character === '[') depth++;
+        else if (depth > 1 && (character === '}' || character === ']')) depth--;
+      }
+    }
+    buffer.add(chunk.subarray(start));
+  }
+  if (!hasEnded) throw new Error('the array is not closed');
+}

@@ -1,0 +1,138 @@
+import { formatInteger, formatPercent } from '../../format.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { type Corpus, readTokens } from './corpus.ts';
+import { labelBit } from './encode.ts';
+import { type PackingPlan, planPacking, type RowCounts } from './packing.ts';
+import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
+
+export interface SampleOptions {
+  /** Names the rows in messages. */
+  name: string;
+  tokenizer: Tokenizer;
+  sequenceLength: number;
+  padId: number;
+  /** Selects rows by index. `name` must identify the selection. Default: all. */
+  includes?: (row: number) => boolean;
+}
+
+/** Samples of one row each, or of one part of a long text. */
+export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
+  const { starts, lengths } = plan(corpus, options, false);
+  const getItem = async (index: number) =>
+    sequenceOf(readTokens(corpus, starts[index]!, starts[index]! + lengths[index]! + 1), options);
+  return { numSamples: starts.length, getItem };
+}
+
+/** Samples of as many whole rows as fit. Positions restart at 0 with each row, and are 0 for padding. */
+export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
+  const { starts, lengths, sampleEnds } = plan(corpus, options, true);
+  const getItem = async (index: number) => {
+    const { x, y } = sequenceOf(new Uint32Array(), options);
+    const positions = new Int32Array(x.length);
+    for (let piece = sampleEnds[index - 1] ?? 0, at = 0; piece < sampleEnds[index]!; piece++) {
+      const tokens = readTokens(corpus, starts[piece]!, starts[piece]! + lengths[piece]! + 1);
+      for (let position = 0; position < lengths[piece]!; position++, at++) {
+        x[at] = idOf(tokens[position]!);
+        y[at] = labelOf(tokens[position + 1]!);
+        positions[at] = position;
+      }
+    }
+    return { x: { input_ids: x, position_ids: positions }, y };
+  };
+  return { numSamples: sampleEnds.length, getItem };
+}
+
+/** Consecutive parts of all tokens, regardless of where rows end. */
+export function concatenatedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
+  const { sequenceLength } = options;
+  const { ends } = corpus;
+  const numTokens = ends.at(-1) ?? 0;
+  const numSamples = packedCount(numTokens, sequenceLength);
+  const kept = ends.reduce((count, end, row) => count + Number(end > (ends[row - 1] ?? 0)), 0);
+  const tokensOf = (index: number) =>
+    readTokens(corpus, index * sequenceLength, Math.min(numTokens, (index + 1) * sequenceLength + 1));
+  const counts = { kept, cut: 0, dropped: ends.length - kept, longest: 0, positions: numTokens - 1 };
+  report(corpus, options, counts, numSamples, () => tokensOf(0));
+  return { numSamples, getItem: async (index) => sequenceOf(tokensOf(index), options) };
+}
+
+const idOf = (token: number) => token % labelBit;
+const labelOf = (token: number) => (token >= labelBit ? token - labelBit : ignoreIndex);
+
+function sequenceOf(tokens: Uint32Array, { sequenceLength, padId }: SampleOptions) {
+  const x = new Int32Array(sequenceLength).fill(padId);
+  const y = new Int32Array(sequenceLength).fill(ignoreIndex);
+  x.set(Int32Array.from(tokens.subarray(0, sequenceLength), idOf));
+  y.set(Int32Array.from(tokens.subarray(1), labelOf));
+  return { x, y };
+}
+
+function plan(corpus: Corpus, options: SampleOptions, isPacked: boolean): PackingPlan {
+  const { name, sequenceLength, includes = () => true } = options;
+  const key = JSON.stringify(['packing', corpus.checksum, corpus.format, name, sequenceLength, isPacked]);
+  const planned = sharedAcrossThreads(key, () =>
+    planPacking(corpus, { sequenceLength, isPacked, splitsRows: corpus.format === 'text', includes }),
+  );
+  const { starts, lengths, sampleEnds } = planned;
+  report(corpus, options, planned, sampleEnds.length, () =>
+    readTokens(corpus, starts[0]!, starts[0]! + lengths[0]! + 1),
+  );
+  return planned;
+}
+
+/** Tells the user what became of the rows. Throws ProgramError if none is left. */
+function report(
+  corpus: Corpus,
+  options: SampleOptions,
+  counts: RowCounts,
+  numSamples: number,
+  first: () => Uint32Array,
+) {
+  const { name, tokenizer, sequenceLength } = options;
+  const { kept, cut, dropped, longest, positions } = counts;
+  const count = (number: number, noun: string) => `${formatInteger(number)} ${noun}${number === 1 ? '' : 's'}`;
+  const rows = count(kept + cut + dropped, 'row');
+  const isTooShort = corpus.format !== 'text' && cut + dropped > 0;
+  const advice = `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
+  if (numSamples === 0) {
+    const reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
+    throw new ProgramError('badBatch', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
+  }
+  const fates = `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped)} dropped`;
+  const skipped = corpus.skipped.length > 0 ? `, besides ${count(corpus.skipped.length, 'corrupt row')}` : '';
+  const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
+  const samples = `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`;
+  const losses = [
+    ...(cut > 0 ? [`${formatInteger(cut)} of ${rows} were cut`] : []),
+    ...(dropped > 0 ? [`${formatInteger(dropped)} of ${rows} were dropped`] : []),
+  ];
+  dataScope().summaries.set(`${name} ${corpus.checksum}`, {
+    message: `${name}: ${rows} (${corpus.format}): ${fates}${skipped}; ${samples}`,
+    warning: isTooShort ? `${name}: ${losses.join(', and ')}; ${advice}` : undefined,
+    sample: marked(first(), tokenizer),
+  });
+}
+
+const maxShownCharacters = 400;
+
+/** The text of a row as a JSON string, with its labels in ⟦brackets⟧. Long runs lose their middle. */
+function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
+  const ids = Array.from(tokens, idOf);
+  const isLabel = (at: number) => at > 0 && tokens[at]! >= labelBit;
+  const runs: string[] = [];
+  for (let end = 1, shown = 0; end <= ids.length && runs.length < 8; end++) {
+    if (end < ids.length && isLabel(end) === isLabel(end - 1)) continue;
+    // Decoded from the start, because SentencePiece strips a leading space.
+    const text = tokenizer.decode(ids.slice(0, end));
+    let run = text.slice(shown);
+    if (run.length > maxShownCharacters)
+      run = `${run.slice(0, maxShownCharacters / 2)} … ${run.slice(-maxShownCharacters / 2)}`;
+    runs.push(isLabel(end - 1) ? `⟦${run}⟧` : run);
+    if (runs.length === 8 && end < ids.length) runs.push(' …');
+    shown = text.length;
+  }
+  // JSON leaves the C1 controls, which a terminal may obey.
+  return JSON.stringify(runs.join('')).replaceAll(/\p{Cc}/gu, '\ufffd');
+}
