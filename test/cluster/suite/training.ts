@@ -1,18 +1,23 @@
 import assert from 'node:assert/strict';
 import { existsSync, mkdtempDisposableSync, readFileSync } from 'node:fs';
-import { availableParallelism, tmpdir } from 'node:os';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
 import { createJob, freshCluster, isFinished, waitForJob } from '../../e2e/local-cluster.ts';
-import { apply, kubectl, registry, run, waitForSuccess } from '../kubernetes.ts';
+import { apply, registry, run, waitForSuccess } from '../kubernetes.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../../crds/examples');
 const read = (name: string) => parse(readFileSync(path.join(examples, name), 'utf8')) as TrainingJob;
 
 describe('A job on a real cluster', () => {
   it('produces the same weights as a local run, and keeps them for `hayate export`', async () => {
-    await kubectl('apply', '--filename', path.join(examples, 'mnist.yaml'));
+    // XLA's rounding depends on its number of threads, which differs between a pod and a local rank by default.
+    const { metadata, spec, ...rest } = read('mnist.yaml');
+    const worker = { ...spec.workers.template?.spec?.containers?.[0], env: [{ name: 'PJRT_NPROC', value: '1' }] };
+    const workers = { ...spec.workers, template: { spec: { containers: [worker] } } };
+    const job = { ...rest, metadata: { ...metadata, namespace: 'default' }, spec: { ...spec, workers } };
+    await apply(job);
     const { progress } = await waitForSuccess('mnist');
     const accuracy = progress?.validation?.metrics['accuracy'];
     assert.ok(Number(accuracy) > 0.9, `accuracy ${accuracy}`);
@@ -22,16 +27,15 @@ describe('A job on a real cluster', () => {
     assert.ok(existsSync(path.join(exported.path, 'mnist/model.safetensors')));
 
     assert.equal(progress?.engine, 'xla');
-    // XLA's rounding depends on its threads. A pod without a CPU limit uses all cores, but local ranks share them.
-    process.env['PJRT_NPROC'] = String(availableParallelism());
+    const engine = process.env['HAYATE_ENGINE'];
     process.env['HAYATE_ENGINE'] = 'xla';
     const local = await freshCluster();
     try {
-      const { metadata, ...job } = read('mnist.yaml');
-      await createJob(local, { ...job, metadata: { ...metadata, namespace: 'default' } });
+      await createJob(local, job);
       const { status } = await waitForJob(local, 'mnist', isFinished, 500_000);
       assert.equal(progress?.weightsDigest, status?.progress?.weightsDigest);
     } finally {
+      process.env['HAYATE_ENGINE'] = engine ?? '';
       await local.remove();
     }
   });
