@@ -89,8 +89,8 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
 }
 
 async function trainLocally(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
-  const warning = (await lazyCommands.installer()).outdatedAddonWarning(process.env);
-  if (warning !== undefined) terminal.writeError(`hayate: ${warning}\n`);
+  for (const warning of (await lazyCommands.installer()).upgradeWarnings(process.env))
+    terminal.writeError(`hayate: ${warning}\n`);
   return (await lazyCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
 }
 

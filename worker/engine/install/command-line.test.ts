@@ -1,9 +1,19 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { execPath } from 'node:process';
+import { xlaPaths } from './xla/paths.ts';
 
 const main = path.join(import.meta.dirname, 'main.ts');
 
@@ -36,6 +46,27 @@ describe('the engine installer @native', function () {
       assert.deepEqual(existsSync(path.join(root, 'cache')) ? readdirSync(path.join(root, 'cache')) : [], []);
     });
   }
+
+  it('names the directory to remove if the plugin is truncated or missing', async () => {
+    const [installed, damaged] = [xlaPaths(process.env, 'cpu'), xlaPaths({ XDG_CACHE_HOME: `${root}/cache` }, 'cpu')];
+    mkdirSync(path.dirname(damaged.plugin), { recursive: true });
+    for (const file of ['addon', 'plugin'] as const) copyFileSync(installed[file], damaged[file]);
+    for (const damage of [() => truncateSync(damaged.plugin, 2 ** 20), () => rmSync(damaged.plugin)]) {
+      damage();
+      const { code, err } = await run('cpu');
+      assert.equal(code, 1, err);
+      assert.match(err, /; remove \S+\/xla-cpu-\w+ and run npx hayate install cpu\n$/);
+    }
+  });
+
+  it('explains a cache that cannot be written', async () => {
+    for (const tool of ['python3', 'g++']) writeFileSync(path.join(root, 'bin', tool), '#!/bin/sh\n', { mode: 0o755 });
+    // Permissions do not stop root, but a file in place of the directory does.
+    writeFileSync(path.join(root, 'cache'), '');
+    const { code, err } = await run('cpu');
+    assert.equal(code, 1);
+    assert.match(err, /^cannot install into .*ENOTDIR.*; set XDG_CACHE_HOME to a writable directory\n$/);
+  });
 
   it('doctor reports every reason why the GPU is unusable', async () => {
     const card = 'echo "GPU-$i, NVIDIA A100, 515.105.01, 40960, 8.0"';

@@ -2,21 +2,29 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempDisposableSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { outdatedAddonWarning, prepareEngine } from './prepare.ts';
+import { prepareEngine, upgradeWarnings } from './prepare.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-describe('outdatedAddonWarning', () => {
+describe('upgradeWarnings', () => {
   it('warns only if the plugin is installed, its addon is from other sources, and no engine is selected', () => {
     using cache = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-outdated-'));
     const env = { XDG_CACHE_HOME: cache.path };
     const { root, plugin, addon } = xlaPaths(env, 'cpu');
-    assert.equal(outdatedAddonWarning(env), undefined);
+    assert.deepEqual(upgradeWarnings(env), []);
     mkdirSync(path.dirname(plugin), { recursive: true });
     for (const file of [plugin, path.join(root, 'xla-addon-0123456789abcdef.node')]) writeFileSync(file, '');
-    assert.match(outdatedAddonWarning(env) ?? '', /use the wasm engine; run npx hayate install cpu$/);
-    assert.equal(outdatedAddonWarning({ ...env, HAYATE_ENGINE: 'wasm' }), undefined);
+    assert.match(upgradeWarnings(env).join(), /use the wasm engine; run npx hayate install cpu$/);
+    assert.deepEqual(upgradeWarnings({ ...env, HAYATE_ENGINE: 'wasm' }), []);
     writeFileSync(addon, '');
-    assert.equal(outdatedAddonWarning(env), undefined);
+    assert.deepEqual(upgradeWarnings(env), []);
+  });
+
+  it('names the replacements of the native engine of version 0.1 and of its variable', () => {
+    using cache = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-outdated-'));
+    const env = { XDG_CACHE_HOME: cache.path };
+    assert.match(upgradeWarnings({ ...env, HAYATE_NATIVE_THREADS: '2' }).join(), /set PJRT_NPROC instead$/);
+    mkdirSync(path.join(xlaPaths(env, 'cpu').root, 'addon-0123456789abcdef'), { recursive: true });
+    assert.match(upgradeWarnings(env).join(), /no longer supported.*run npx hayate install cpu$/);
   });
 });
 

@@ -1,18 +1,26 @@
-import { existsSync } from 'node:fs';
+import { existsSync, globSync } from 'node:fs';
+import { cacheRoot } from './cache.ts';
 import { checkGpuSupport } from './cuda/gpu-support.ts';
 import { doctor } from './doctor.ts';
 import { installXla } from './install.ts';
 import { InstallError } from './install-error.ts';
-import { installProblem } from './installed.ts';
 import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** After its C++ sources change, a clone has the plugin but no addon, and CPU jobs fall back to WASM. */
-export function outdatedAddonWarning(env: Readonly<Record<string, string | undefined>>): string | undefined {
-  const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
-  if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return undefined;
-  return "XLA's addon is not compiled for these sources, so CPU jobs use the wasm engine; run npx hayate install cpu";
+/** Warns about leftovers of an earlier version that would silently slow down local jobs. */
+export function upgradeWarnings(env: Readonly<Record<string, string | undefined>>): string[] {
+  const { root, plugin, addon, isExternal } = xlaPaths(env, 'cpu');
+  const warnings = env['HAYATE_NATIVE_THREADS'] ? ['HAYATE_NATIVE_THREADS has no effect; set PJRT_NPROC instead'] : [];
+  if (env['HAYATE_ENGINE'] || isExternal) return warnings;
+  const fallback = 'so CPU jobs use the wasm engine; run npx hayate install cpu';
+  if (existsSync(plugin)) {
+    // After its C++ sources change, a clone has the plugin but no addon.
+    if (!existsSync(addon)) warnings.push(`XLA's addon is not compiled for these sources, ${fallback}`);
+  } else if (globSync('addon-*', { cwd: root }).length > 0) {
+    warnings.push(`the native engine in ${root} is no longer supported, ${fallback}`);
+  }
+  return warnings;
 }
 
 /** Implements `hayate install` and `hayate doctor`. Returns the exit code. */
@@ -27,11 +35,11 @@ export async function prepareEngine(
     logError(`XLA requires linux-x64, and this machine is ${platform}; use the default wasm engine here`);
     return 1;
   }
-  if (command === 'doctor') return (await doctor(env, probeInSubprocess, log)) ? 0 : 1;
+  if (command === 'doctor') return (await doctor(env, (device) => probeInSubprocess(device, env), log)) ? 0 : 1;
   try {
     const { root } = await installXla(command, env, log);
-    const loadProblem = installProblem(env, command);
-    if (loadProblem !== undefined) throw new InstallError([loadProblem]);
+    const probed = await probeInSubprocess(command, env);
+    if (probed.problem !== undefined) throw new InstallError([probed.problem]);
     if (command === 'cpu') {
       log(`XLA for CPUs is ready in ${root} and is now the default engine; set HAYATE_ENGINE=wasm to opt out`);
       return 0;
@@ -41,8 +49,10 @@ export async function prepareEngine(
     for (const problem of problems) log(`no GPU is usable on this machine: ${problem}`);
     return 0;
   } catch (error) {
-    if (!(error instanceof InstallError)) throw error;
-    for (const problem of error.problems) logError(problem);
+    const { syscall, message } = error as NodeJS.ErrnoException;
+    if (error instanceof InstallError) for (const problem of error.problems) logError(problem);
+    else if (syscall === undefined) throw error;
+    else logError(`cannot install into ${cacheRoot(env)} (${message}); set XDG_CACHE_HOME to a writable directory`);
     return 1;
   }
 }

@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import type { NcclProbe } from './cuda/nccl.ts';
-import { type LoadedPlugin, loadPlugin } from './xla/load.ts';
+import { type LoadedPlugin, loadPlugin, reinstallAdvice } from './xla/load.ts';
 
 /** The result of trying to load an addon. */
 export interface Probe {
@@ -34,13 +34,18 @@ function messageOf(error: unknown): string {
 }
 
 /** Loads the addon in a subprocess, which isolates crashes. */
-export async function probeInSubprocess(device: 'cpu' | 'gpu'): Promise<Probe> {
+export async function probeInSubprocess(
+  device: 'cpu' | 'gpu',
+  env: Readonly<Record<string, string | undefined>>,
+): Promise<Probe> {
   try {
-    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, device]);
+    const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, device], { env });
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
-    return { problem: `the process that loaded it exited with ${signal ?? code ?? 'no output'}` };
+    // A truncated library causes SIGBUS instead of an error.
+    const problem = `the process that loaded XLA exited with ${signal ?? code ?? 'no output'}`;
+    return { problem: `${problem}; ${reinstallAdvice(device, env)}` };
   }
 }
 

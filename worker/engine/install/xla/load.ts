@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { EngineError } from '../../engine.ts';
+import { directoryOf } from '../wheel-set.ts';
 import type { XlaAddon } from './addon-api.ts';
 import { type CudaFiles, cudaFiles, prebuiltDirectory, xlaPaths } from './paths.ts';
 
@@ -31,11 +32,20 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   return device === 'cpu' || isFileName ? flags : `${gpuFlags} ${flags}`.trim();
 }
 
+/** What to do about a plugin that does not load. The installer keeps an existing directory, even a damaged one. */
+export function reinstallAdvice(device: 'cpu' | 'gpu', env: Environment): string {
+  const { root, wheels } = xlaPaths(env, device);
+  const run = `run npx hayate install ${device}`;
+  if (wheels === undefined) return `correct HAYATE_XLA_PLUGIN, or unset it and ${run}`;
+  const directory = directoryOf(root, wheels);
+  return existsSync(directory) ? `remove ${directory} and ${run}` : run;
+}
+
 /** Loads the addon and the plugin, which needs no driver. Throws EngineError `engineMissing`. */
 export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugin {
   const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
   const command = `npx hayate install ${device}`;
-  const advice = isExternal ? `correct HAYATE_XLA_PLUGIN, or unset it and run ${command}` : `run ${command}`;
+  const advice = reinstallAdvice(device, env);
   if (!existsSync(file)) {
     const problem = isExternal ? `${file} does not exist` : `for the ${device.toUpperCase()} is not installed`;
     throw new EngineError('engineMissing', `the XLA plugin ${problem}; ${advice}`);
