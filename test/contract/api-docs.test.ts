@@ -47,7 +47,8 @@ describe('Program API reference', () => {
     const known = new Set([...sections.map(({ name }) => name), ...`${standard} ${others}`.split(' ')]);
     const used = sections.flatMap(({ signature }) => {
       const code = signature.replaceAll(/\/\*\*.*?\*\/|'.*?'|`.*?`/gs, '');
-      const typeParameters = /^[\w ]+<(.*)>/.exec(code)?.[1]?.match(/(?<=^|, )\w+/g) ?? ([] as string[]);
+      const typeParameters = /^[\w ]+<(.*)>/.exec(code)?.[1]?.match(/(?<=^|, |const )\w+/g) ?? ([] as string[]);
+      typeParameters.push(...(code.match(/(?<=\[)\w+(?= in )/g) ?? []));
       return (code.match(/(?<![.\w])[A-Z]\w*/g) ?? []).filter((name) => !typeParameters.includes(name));
     });
     assert.deepEqual([...new Set([...Object.keys(api), ...used]).difference(known)], []);
