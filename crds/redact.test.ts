@@ -46,6 +46,17 @@ describe('Redactor', () => {
     assert.equal(redactor.text(text), '*** *** *** *** *** *** ***');
   });
 
+  for (const name of ['PGPASSWORD', 'MYSQL_PWD', 'apiToken', 'api-key', 'GITHUB_PAT', 'HF_TOKEN_2', 'DB_CREDENTIALS'])
+    it(`masks the value of ${name}`, () => assert.equal(new Redactor({ [name]: 'PLANTED7' }).text('PLANTED7'), '***'));
+
+  for (const name of ['PWD', 'OLDPWD', 'MONKEY', 'MAX_TOKENS', 'SSH_ASKPASS', 'GOOGLE_APPLICATION_CREDENTIALS'])
+    it(`keeps the value of ${name}`, () =>
+      assert.equal(new Redactor({ [name]: 'accuracy' }).text('accuracy'), 'accuracy'));
+
+  it('masks a Hugging Face token that was read from a file', () => {
+    assert.equal(redactor.text(`hf_transfer rejects hf_${'aB'.repeat(17)}`), 'hf_transfer rejects ***');
+  });
+
   it('masks authorization headers', () => {
     assert.equal(redactor.text("{ authorization: 'Basic cm9ib3Q6cA==' }"), "{ authorization: 'Basic ***' }");
     assert.equal(redactor.text('Bearer abcdefgh.i is invalid'), 'Bearer *** is invalid');

@@ -1,8 +1,11 @@
 type Env = Readonly<Record<string, string | undefined>>;
 
 const mask = '***';
-/** Variables such as HF_TOKEN, AWS_SECRET_ACCESS_KEY and DB_PASSWORD, but not TOKENIZERS_PARALLELISM or TOKEN_FILE. */
-const secretName = /(^|_)(TOKEN|SECRET|PASS(WORD|WD|PHRASE)?|(API)?KEY(_ID)?|AUTH(ORIZATION)?|SIGNATURE|COOKIE)$/i;
+/** Variables such as HF_TOKEN, AWS_SECRET_ACCESS_KEY and PGPASSWORD, but not TOKENIZERS_PARALLELISM or TOKEN_FILE. */
+const secretName =
+  /(TOKEN|SECRET|PASS(WORD|WD|PHRASE)|_PWD|(^|_)(PASS|PAT|(API)?KEY(_ID)?|AUTH(ORIZATION)?|CREDENTIALS?|SIGNATURE|COOKIE))_?\d*$/i;
+/** It names a file, whose path an error message must show. */
+const credentialsFile = 'GOOGLE_APPLICATION_CREDENTIALS';
 /** Shorter values also occur in ordinary text, which would become unreadable. */
 const minSecretLength = 8;
 
@@ -12,6 +15,8 @@ const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{
 const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;
 const httpUrl = /https?:\/\/[^\s"\\]+/gi;
 const authorization = /(?<=\bBearer |authorization\W{1,6}(?:Basic|Token) )[\w.~+/=-]{8,}/gi;
+/** A Hugging Face token may come from a file instead of the environment. */
+const hubToken = /\bhf_[A-Za-z0-9]{30,}/g;
 
 /** Masks the userinfo and the query of every URL in `text`. A presigned URL has its signature in the query. */
 export function redactUrls(text: string): string {
@@ -36,7 +41,7 @@ export class Redactor {
 
   text(text: string): string {
     const masked = this.#secrets.reduce((rest, secret) => rest.replaceAll(secret, mask), text);
-    return redactUrls(masked).replace(authorization, mask);
+    return redactUrls(masked).replace(authorization, mask).replace(hubToken, mask);
   }
 
   /** A copy of a JSON value, with every string redacted. */
@@ -57,8 +62,10 @@ export class Redactor {
 }
 
 function secretsIn(name: string, value: string): string[] {
+  // With envFrom, the keys of a Secret become names, and those are often written as apiKey or api-key.
+  const words = name.replace(/(?<=[a-z])(?=[A-Z])|[.-]/g, '_');
   // A value with a line break, as from a badly encoded Secret, may be printed in pieces.
-  if (secretName.test(name)) return [value.trim(), ...value.split(/\s+/)];
+  if (secretName.test(words) && name !== credentialsFile) return [value.trim(), ...value.split(/\s+/)];
   // A proxy may be given without a scheme.
   const url = URL.parse(/_proxy$/i.test(name) && !value.includes('://') ? `http://${value}` : value);
   if (url === null || url.host === '') return [];
