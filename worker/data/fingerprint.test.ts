@@ -1,5 +1,14 @@
 import assert from 'node:assert/strict';
-import { appendFileSync, cpSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import type { TrainingProgram } from '../program/define.ts';
 import { imageFolder } from './image/folder.ts';
@@ -73,6 +82,46 @@ describe('the fingerprint of data', () => {
     assert.equal(first.validation?.inputs, first.training.inputs);
     assert.notDeepEqual(shuffledIds(), shuffledIds());
   });
+
+  it('reports validation data that Math.random makes a copy of the training data, but not a split', async () => {
+    const noise = (numSamples: number) => ({
+      numSamples,
+      x: Float32Array.from({ length: 4 * numSamples }, Math.random),
+    });
+    const indexed = (numSamples: number) => randomSplit(noise(numSamples), [1])[0];
+    const part = (start: number, end: number) => ({ numSamples: end - start, x: shuffledIds().subarray(start, end) });
+    const problemOf = async (...args: Parameters<typeof fingerprintOf>) =>
+      (await fingerprintOf(...args)).randomnessProblem ?? 'none';
+    const data = () => noise(100);
+    assert.match(await problemOf(data, () => noise(20)), /same samples/);
+    assert.match(await problemOf(data, () => [{ x: noise(8).x }]), /same samples/);
+    assert.match(
+      await problemOf(
+        () => indexed(50),
+        () => indexed(50),
+      ),
+      /same samples/,
+    );
+    assert.equal(
+      await problemOf(
+        () => part(0, 80),
+        () => part(80, 100),
+      ),
+      'none',
+    );
+  });
+
+  it('is the same for two mounts of a ConfigMap with images', async () => {
+    const mount = async (version: string) => {
+      const folder = mkdtempSync(`${root}/mount-`);
+      cpSync(`${import.meta.dirname}/image/testing/rgb.jpg`, `${folder}/${version}/cat/0.jpg`);
+      symlinkSync(version, `${folder}/..data`);
+      symlinkSync('..data/cat', `${folder}/cat`);
+      assert.deepEqual(imageFolder(folder).classes, ['cat']);
+      return (await fingerprintOf(() => imageFolder(folder))).training;
+    };
+    assert.deepEqual(await mount('..2026_01_01.1'), await mount('..2026_01_01.2'));
+  }).timeout(30_000);
 
   it('is the same on all ranks for a shuffle of tf.data, and reports a split after it', async () => {
     const elements = [...shuffledIds()].map((xs) => ({ xs, ys: 0 }));

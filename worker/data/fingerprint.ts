@@ -1,11 +1,11 @@
 import { generator } from '../engine/random.ts';
-import type { Batch, Dataset, IndexedDataset } from '../program/define.ts';
+import type { Batch, Dataset, IndexedDataset, IterableDataset, TfDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
 import { SampleError } from './sample-error.ts';
-import { isMapStyle } from './samples.ts';
+import { gather, isMapStyle } from './samples.ts';
 import type { DataSummary } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
@@ -77,10 +77,38 @@ export async function probe(
 
 async function read(dataset: Dataset): Promise<SampleDigests> {
   if (isMapStyle(dataset)) return digestBatches(await readSamples(dataset as IndexedDataset));
+  return digestBatches([await firstBatchOf(dataset)]);
+}
+
+async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch | undefined> {
   const batches = isTfDataset(dataset) ? elementsOf(dataset) : batchesOf('data', () => dataset);
-  const digests = digestBatches([(await batches.next()).value ?? undefined]);
+  const { value } = await batches.next();
   await batches.return();
-  return digests;
+  return value ?? undefined;
+}
+
+/** Fewer values may be equal by chance. */
+const minComparedValues = 16;
+
+/** Whether two datasets begin with the same inputs. False if one is unreadable, which training reports. */
+export async function beginAlike(...datasets: [Dataset, Dataset]): Promise<boolean> {
+  try {
+    const [a = [], b = []] = await Array.fromAsync(datasets, leadingInputs);
+    const length = Math.min(a.length, b.length);
+    return length >= minComparedValues && a.slice(0, length).every((value, at) => value === b[at]);
+  } catch {
+    return false;
+  }
+}
+
+/** The values of the first input, for the first samples or the first batch. */
+async function leadingInputs(dataset: Dataset): Promise<number[]> {
+  const valuesOf = (batch: Batch | undefined) =>
+    Array.from<number>(ArrayBuffer.isView(batch?.x) ? batch.x : (Object.values(batch?.x ?? {})[0] ?? []));
+  if (!isMapStyle(dataset)) return valuesOf(await firstBatchOf(dataset));
+  const indices = Array.from({ length: Math.min(dataset.numSamples, probedSamples) }, (_, index) => index);
+  if (!('getItem' in dataset)) return valuesOf(gather(dataset, indices));
+  return (await Array.fromAsync(indices, (index) => dataset.getItem(index, generator(0, index)))).flatMap(valuesOf);
 }
 
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {

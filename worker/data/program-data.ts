@@ -13,7 +13,7 @@ import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
-import { type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
+import { beginAlike, type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
 import { LoaderPool, type PoolOptions } from './loader/pool.ts';
 import { prefetchBatches } from './loader/prefetch.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
@@ -42,6 +42,8 @@ const maxShuffledBytes = 64 << 20;
 
 const unseededSplit =
   'data or validation.data draws random numbers while it is read, so ranks may validate on different samples, or on training samples; split with randomSplit, or before the first shuffle';
+const repeatedSamples =
+  'data and validation.data begin with the same samples, because Math.random gives both the same numbers; validation then measures training samples, so create one dataset and split it with randomSplit';
 const seededStream =
   'data calls Math.random, which gives the same numbers on all ranks until data returns; make sure that its batches depend on rank, and derive random numbers from seed';
 
@@ -139,6 +141,8 @@ export class ProgramData implements DataSource {
       const isSplitUnseeded = !isMapStyle(dataset) && isReadRandom && validation?.isCallRandom === true;
       let randomnessProblem: string | undefined;
       if (isSplitUnseeded || validation?.isUnseeded) randomnessProblem = unseededSplit;
+      else if (isCallRandom && validation?.isCallRandom && (await this.#beginsLikeValidation()))
+        randomnessProblem = repeatedSamples;
       else if (isStream && isCallRandom && this.#context.worldSize > 1) randomnessProblem = seededStream;
       return {
         // Each rank may open other files for its stream.
@@ -155,6 +159,14 @@ export class ProgramData implements DataSource {
         summaries: this.summaries,
       };
     });
+  }
+
+  /** Both functions get the same random numbers, so two that generate their samples generate the same ones. */
+  async #beginsLikeValidation(): Promise<boolean> {
+    const first = this.#opened?.first ?? this.example;
+    const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];
+    const validation = await this.#openValidation().catch(() => undefined);
+    return training !== undefined && validation?.value !== undefined && (await beginAlike(training, validation.value));
   }
 
   async #probeValidation() {

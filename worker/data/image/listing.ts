@@ -18,8 +18,11 @@ const extensions = /\.(jpe?g|png|ppm|bmp|pgm|tiff?|webp)$/i;
 
 export function subdirectories(root: string): string[] {
   const entries = readdirSync(root, { withFileTypes: true });
-  return sorted(entries.filter(isDirectory).map(({ name }) => name));
+  return sorted(entries.filter((entry) => !isVolumeInternal(entry.name) && isDirectory(entry)).map(({ name }) => name));
 }
+
+/** A ConfigMap or Secret volume has its files in `..data` and in a directory whose name differs in each pod. */
+const isVolumeInternal = (name: string) => name.startsWith('..');
 
 /** Lists the images of `classes` in the order of torchvision's `make_dataset`. */
 export function listImages(root: string, classes: readonly string[]): Listing {
@@ -28,7 +31,7 @@ export function listImages(root: string, classes: readonly string[]): Listing {
     if (ignored.count++ < 3) ignored.examples.push(file);
   };
   const present = new Set(subdirectories(root)).intersection(new Set(classes));
-  for (const name of sorted(readdirSync(root))) if (!present.has(name)) ignore(name);
+  for (const name of sorted(readdirSync(root))) if (!present.has(name) && !isVolumeInternal(name)) ignore(name);
   const files: string[] = [];
   const labels: number[] = [];
   const empty: string[] = [];
