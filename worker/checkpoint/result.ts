@@ -1,5 +1,5 @@
 import { Redactor } from '@hayate/crds/redact.ts';
-import { finalReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, finalReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { joinLocation } from '../storage/location.ts';
 import type { Storage } from '../storage/storage.ts';
@@ -15,9 +15,14 @@ const resultSchema = outcome.extend({
   training: z.string(),
 });
 
+/** A bucket often has the name of its access key. The model's location is kept, because `hayate export` reads it. */
+export function redactedReport({ model, ...rest }: FinalReport): FinalReport {
+  return { ...new Redactor(process.env).value(rest), ...(model !== undefined && { model }) };
+}
+
 /** Writes result.json to the attempt's directory. */
 export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {
-  const result = new Redactor(process.env).value(of);
+  const result = { report: new Redactor(process.env).value(of.report), final: redactedReport(of.final) };
   const text = `${JSON.stringify({ training, ...result } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
   await storage.write(joinLocation(directory, resultName), [Buffer.from(text)]);
 }

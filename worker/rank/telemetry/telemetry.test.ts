@@ -168,6 +168,21 @@ describe('reports', () => {
     }
   });
 
+  it("redacts the final report, but not the model's location, from which the CLI exports", async () => {
+    const directory = mkdtempSync(path.join(tmpdir(), 'hayate-report-'));
+    process.env['TEST_ACCESS_KEY_ID'] = 'research';
+    try {
+      const model = 's3://research/models/team/job';
+      const report = finalReport(beginRun(config(), 'wasm', hostFloat32), { seconds: 3, bytesByCollective: {} });
+      const file = await writeReport(directory, { ...report, model, initialWeights: ['from https://h/research/m'] });
+      const written = finalReportSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
+      assert.deepEqual([written.model, written.initialWeights], [model, ['from https://h/***/m']]);
+    } finally {
+      delete process.env['TEST_ACCESS_KEY_ID'];
+      rmSync(directory, { recursive: true });
+    }
+  });
+
   it('names the directory when the report cannot be written', async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), 'hayate-report-')), 'file');
     writeFileSync(file, '');

@@ -10,7 +10,7 @@ import {
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
-import type { RunResult } from '../../checkpoint/result.ts';
+import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
@@ -353,7 +353,7 @@ export async function writeReport(directory: string, report: FinalReport): Promi
   const outputPath = path.join(directory, 'reports');
   const file = path.join(outputPath, `${report.rank}.json`);
   try {
-    await defaultStorage.write(file, [Buffer.from(`${JSON.stringify(report, null, 2)}\n`)]);
+    await defaultStorage.write(file, [Buffer.from(`${JSON.stringify(redactedReport(report), null, 2)}\n`)]);
   } catch (cause) {
     throw storageError(outputPath, `write the report of rank ${report.rank}`, cause);
   }
