@@ -86,7 +86,7 @@ describe('the built-in fine-tuning programs', function () {
           const [packed, padded] = [await run(true), await run(false)];
           assert.deepEqual([packed.training.data.samples, padded.training.data.samples], [1, 2]);
           for (const at of [0, -1]) {
-            const [actual, expected] = [packed, padded].map(({ measured }) => measured.at(at)!.metrics['loss']!);
+            const [actual, expected] = [packed, padded].map(({ measured }) => measured.at(at)?.metrics['loss']);
             assert.ok(Math.abs(actual! - expected!) < 1e-4, `${actual} and ${expected}`);
           }
         } finally {
@@ -98,7 +98,7 @@ describe('the built-in fine-tuning programs', function () {
     const folder = mkdtempSync(join(tmpdir(), 'hayate-split-'));
     try {
       const data = join(folder, 'a.txt');
-      const letters = [...'abcdefghijkl'];
+      const letters = 'abcdefghijkl'.split('');
       const program = await loadBuiltin('causal-lm');
       for (const [repeats, expectedLength] of [
         [10, 16],

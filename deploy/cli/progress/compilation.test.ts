@@ -13,6 +13,11 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine({ ...state, phase: 'Running' }, 80, 0), 'gpt2  training begins');
   });
 
+  it('shows the rows that have been tokenized', () => {
+    const state = { ...starting, report: { ...report, tokenizedRows: 640 } };
+    assert.equal(progressLine(state, 80, 0), 'gpt2  tokenizing the data, 640 rows');
+  });
+
   it('shows the download of pretrained weights', () => {
     const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
     assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');

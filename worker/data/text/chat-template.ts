@@ -88,7 +88,8 @@ export class ChatTemplate {
     return spans.slice(promptTurns);
   }
 
-  #frame({ tools: _, ...variables }: Chat['variables']): TurnFrame {
+  #frame(given: Chat['variables']): TurnFrame {
+    const variables = { ...given, tools: null };
     const key = JSON.stringify(variables);
     const frame = this.#frames.get(key) ?? this.#probe(variables);
     if (this.#frames.size < 64) this.#frames.set(key, frame);

@@ -42,7 +42,7 @@ describe('A corpus', function () {
     const inMemory = await open({ tokenizer: { ...loaded, encode: (text: string) => loaded.encode(text) } });
     assert.deepEqual([typeof onDisk.tokens, typeof inMemory.tokens], ['string', 'object']);
     assert.deepEqual([onDisk.checksum, ...onDisk.ends], [inMemory.checksum, ...inMemory.ends]);
-    assert.deepEqual([...readTokens(onDisk, 5, onDisk.ends.at(-1)!)], [...readTokens(inMemory, 5, Infinity)]);
+    assert.deepEqual([...readTokens(onDisk, 5, Math.max(...onDisk.ends))], [...readTokens(inMemory, 5, Infinity)]);
 
     await assert.rejects(open({}, 0), /large\.jsonl \(line 301\)/);
     assert.notEqual((await open({ eosToken: '<eos>' })).checksum, onDisk.checksum);
@@ -60,7 +60,9 @@ describe('A corpus', function () {
     );
     let fills = 0;
     const fill = async (folder: string) => writeFileSync(join(folder, 'a'), await sleep(10, String(++fills)));
-    await Promise.all([1, 2, 3].map(() => cachedFolder(root, 'key', fill)));
+    const watched: string[] = [];
+    await Promise.all([1, 2, 3].map(() => cachedFolder(root, 'key', fill, (folder) => watched.push(folder))));
+    assert.match(watched[0]!, /key\..*\.partial$/);
     assert.deepEqual([fills, readdirSync(root)], [1, ['key']]);
   });
 

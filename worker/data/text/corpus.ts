@@ -62,12 +62,23 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
       appendFileSync(join(folder, 'tokens.bin'), new Uint8Array(tokens.buffer));
       appendFileSync(join(folder, 'rows.bin'), new Uint8Array(rows.buffer));
     };
-    const description = await tokenize(request, pool, 2 * threads, append).finally(() => pool.close());
-    writeFileSync(join(folder, 'corpus.json'), JSON.stringify(description));
+    try {
+      writeFileSync(join(folder, 'corpus.json'), JSON.stringify(await tokenize(request, pool, 2 * threads, append)));
+    } finally {
+      await pool.close();
+    }
   };
+  const progress = throttledProgress();
+  const onWait = (other: string) =>
+    progress((statSync(join(other, 'rows.bin'), { throwIfNoEntry: false })?.size ?? 0) / 8);
   let folder: string;
   try {
-    folder = await cachedFolder(tokenCacheDirectory(process.env), createHash('sha256').update(key).digest('hex'), fill);
+    folder = await cachedFolder(
+      tokenCacheDirectory(process.env),
+      createHash('sha256').update(key).digest('hex'),
+      fill,
+      onWait,
+    );
   } catch (error) {
     if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
     const advice = 'set HAYATE_TOKEN_CACHE to a writable directory with room for 4 bytes per token';
@@ -79,6 +90,16 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   for (const row of description.skipped) dataScope().skip(row);
   const rows = new Uint32Array(new Uint8Array(readFileSync(join(folder, 'rows.bin'))).buffer);
   return { ...description, ...indexOf(rows), tokens: join(folder, 'tokens.bin') };
+}
+
+function throttledProgress(): (rows: number) => void {
+  const { progress } = dataScope();
+  let reportedMs = performance.now();
+  return (rows) => {
+    if (performance.now() - reportedMs < progressIntervalMs) return;
+    reportedMs = performance.now();
+    progress(rows);
+  };
 }
 
 /** 0 if a server sends no size. Its other errors recur when the file is read. */
@@ -163,7 +184,8 @@ async function tokenize(
   const pending: { rows: Queued[]; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
   let batch: Queued[] = [];
-  let [checksum, done, reportedMs] = [0, 0, performance.now()];
+  let [checksum, done] = [0, 0];
+  const progress = throttledProgress();
 
   const flush = async (keep: number) => {
     if (batch.length > 0) {
@@ -183,10 +205,7 @@ async function tokenize(
       const index = Uint32Array.from(encoded.flatMap((tokens) => [tokens.length, firstLabelOf(tokens)]));
       for (const tokens of encoded) checksum = crc32(tokens, crc32(String(tokens.length), checksum));
       append(joined(encoded, ArrayBuffer), index);
-      done += rows.length;
-      if (performance.now() - reportedMs < progressIntervalMs) continue;
-      scope.progress(done);
-      reportedMs = performance.now();
+      progress((done += rows.length));
     }
   };
 

@@ -30,8 +30,16 @@ export interface Chat {
 export type Document = { kind: 'text'; text: string } | { kind: 'completion'; prompt: string; text: string } | Chat;
 
 const knownColumns = [
-  ...['messages', 'conversations', 'tools', 'chat_template_kwargs'],
-  ...['prompt', 'completion', 'text', 'instruction', 'input', 'output'],
+  'messages',
+  'conversations',
+  'tools',
+  'chat_template_kwargs',
+  'prompt',
+  'completion',
+  'text',
+  'instruction',
+  'input',
+  'output',
 ];
 
 export function columnsOf({ format, column, promptColumn }: DocumentOptions): string[] {

@@ -104,10 +104,9 @@ function report(
   const skipped = corpus.skipped.length > 0 ? `, besides ${count(corpus.skipped.length, 'corrupt row')}` : '';
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const samples = `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`;
-  const losses = [
-    ...(cut > 0 ? [`${formatInteger(cut)} of ${rows} were cut`] : []),
-    ...(dropped > 0 ? [`${formatInteger(dropped)} of ${rows} were dropped`] : []),
-  ];
+  const losses = Object.entries({ cut, dropped })
+    .filter(([, number]) => number > 0)
+    .map(([fate, number]) => `${formatInteger(number)} of ${rows} ${number === 1 ? 'was' : 'were'} ${fate}`);
   dataScope().summaries.set(`${name} ${corpus.checksum}`, {
     message: `${name}: ${rows} (${corpus.format}): ${fates}${skipped}; ${samples}`,
     warning: isTooShort ? `${name}: ${losses.join(', and ')}; ${advice}` : undefined,

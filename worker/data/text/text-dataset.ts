@@ -32,8 +32,18 @@ export interface TextDatasetOptions extends DocumentOptions, FileOptions {
 }
 
 const optionNames = [
-  ...['tokenizer', 'sequenceLength', 'packing', 'chatTemplate', 'assistantOnlyLoss', 'eosToken', 'padToken'],
-  ...['format', 'column', 'promptColumn', 'sampleBy', 'headers'],
+  'tokenizer',
+  'sequenceLength',
+  'packing',
+  'chatTemplate',
+  'assistantOnlyLoss',
+  'eosToken',
+  'padToken',
+  'format',
+  'column',
+  'promptColumn',
+  'sampleBy',
+  'headers',
 ];
 
 /**

@@ -26,11 +26,15 @@ describe('Text datasets', () => {
   let options: TextDatasetOptions;
   before(async () => {
     server = await DataServer.start();
+    process.env['HAYATE_TOKEN_CACHE'] = server.path('.cache');
     // A, B, C, … have the ids 33, 34, 35, …, and <eos> has 0.
     const tokenizer = server.write('bpe.json', JSON.stringify(references[0].tokenizer));
     options = { tokenizer, sequenceLength: 3, eosToken: '<eos>' };
   });
-  after(() => server.close());
+  after(() => {
+    delete process.env['HAYATE_TOKEN_CACHE'];
+    return server.close();
+  });
 
   for (const { tokenizer, vocabSize, ids } of references)
     it(`encodes like Python's tokenizers with a ${tokenizer.model.type} model`, async () => {
@@ -54,7 +58,7 @@ describe('Text datasets', () => {
       message:
         'pairs.jsonl: 3 rows (prompt-completion): 1 kept, 1 cut, 1 dropped; 2 samples of 4 tokens, 12.5 % padding',
       warning:
-        'pairs.jsonl: 1 of 3 rows were cut, and 1 of 3 rows were dropped; a sequenceLength of 6 would keep all, and it is 4',
+        'pairs.jsonl: 1 of 3 rows was cut, and 1 of 3 rows was dropped; a sequenceLength of 6 would keep all, and it is 4',
       sample: '"AB⟦C<eos>⟧"',
     });
     await assert.rejects(

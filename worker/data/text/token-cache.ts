@@ -51,11 +51,13 @@ function touch(path: string): void {
 /**
  * Returns the folder of an entry. If it is missing, one of the processes that ask for it calls `fill`, and the others
  * wait. The lock only saves work: an entry appears by a rename, so it is complete even if two processes write it.
+ * @param onWait called repeatedly with the folder that another process is filling
  */
 export async function cachedFolder(
   root: string,
   key: string,
   fill: (folder: string) => Promise<void>,
+  onWait: (folder: string) => void = () => {},
 ): Promise<string> {
   const entry = join(root, key);
   const lock = `${entry}.lock`;
@@ -65,7 +67,9 @@ export async function cachedFolder(
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
       if (ageMs(lock) > staleLockMs) remove(lock);
-      else await sleep(200);
+      const other = readdirSync(root).find((name) => name.startsWith(`${key}.`) && name.endsWith('.partial'));
+      if (other !== undefined) onWait(join(root, other));
+      await sleep(200);
       continue;
     }
     const partial = `${entry}.${randomUUID()}.partial`;

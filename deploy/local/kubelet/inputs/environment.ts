@@ -56,6 +56,7 @@ const inherited: readonly string[] = [
   'CURL_CA_BUNDLE',
   ...['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY'].flatMap((name) => [name, name.toLowerCase()]),
   'HAYATE_LINK_TARGETS',
+  'HAYATE_TOKEN_CACHE',
   'LD_LIBRARY_PATH',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
