@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { deviceOf, requestsGpu } from './accelerator.ts';
 import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
-import { algorithm, communication, transport } from './communication.ts';
+import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
@@ -114,15 +114,15 @@ const tf32NeedsGpu: CelRule = {
   fieldPath: '.training.precision',
 };
 
-const chosenByNccl = (field: 'transport' | 'algorithm'): CelRule => ({
-  rule: `self.communication.${field} == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
-  message: `GPU workers use NCCL; omit communication.${field} or set it to Auto`,
-  fieldPath: `.communication.${field}`,
-});
+const transportOfGpus: CelRule = {
+  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+  message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
+  fieldPath: '.communication.transport',
+};
 
-const communicationParts = z.looseObject({
+const transportParts = z.looseObject({
   workers: z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template }),
-  communication: z.looseObject({ algorithm, transport }),
+  communication: z.looseObject({ transport }),
 });
 
 const precisionParts = z.looseObject({
@@ -189,21 +189,15 @@ export const trainingJobSpec = z
     when: ({ value }) => precisionParts.safeParse(value).success,
   })
   .refine((s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu', {
-    message: chosenByNccl('transport').message,
+    message: transportOfGpus.message,
     path: ['communication', 'transport'],
-    when: ({ value }) => communicationParts.safeParse(value).success,
-  })
-  .refine((s) => s.communication.algorithm === 'Auto' || deviceOf(s.workers) === 'cpu', {
-    message: chosenByNccl('algorithm').message,
-    path: ['communication', 'algorithm'],
-    when: ({ value }) => communicationParts.safeParse(value).success,
+    when: ({ value }) => transportParts.safeParse(value).success,
   })
   .meta(
     cel(
       batchSizeDivisible,
       tf32NeedsGpu,
-      chosenByNccl('transport'),
-      chosenByNccl('algorithm'),
+      transportOfGpus,
       ...suspendedOnly.map(whileSuspended),
       schedulingWhileSuspended,
       managedByImmutable,

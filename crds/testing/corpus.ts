@@ -45,7 +45,7 @@ const allFields = {
   },
   communication: {
     order: 'FIFO',
-    algorithm: 'Auto',
+    algorithm: 'TwoShot',
     gradientPrecision: 'BFloat16',
     transport: 'Auto',
     port: 65_000,
@@ -69,7 +69,7 @@ const inConfigMap = (configMap: Fields, module = 'train.ts'): Fields =>
 export const validSamples: readonly Sample[] = [
   { what: 'a minimal manifest', manifest: minimal },
   { what: 'every field set', manifest: spec(allFields) },
-  { what: 'settings for CPUs', manifest: spec({ communication: { transport: 'GRPC', algorithm: 'TwoShot' } }) },
+  { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'GRPC' } }) },
   { what: 'BFloat16 without a GPU', manifest: spec({ training: { precision: 'BFloat16' } }) },
   { what: 'Float32 without a GPU', manifest: spec({ training: { precision: 'Float32' } }) },
   {
@@ -273,11 +273,11 @@ export const invalidSamples: readonly Sample[] = [
     manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, training: { precision: 'tf32' } }),
     field: 'spec.training.precision',
   },
-  ...Object.entries({ transport: 'TCP', algorithm: 'OneShot' }).map(([name, value]) => ({
-    what: `the ${name} of GPUs`,
-    manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, communication: { [name]: value } }),
-    field: `spec.communication.${name}`,
-  })),
+  {
+    what: 'a transport for GPUs',
+    manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, communication: { transport: 'TCP' } }),
+    field: 'spec.communication.transport',
+  },
   { what: 'TF32 without a GPU', manifest: spec({ training: { precision: 'TF32' } }), field: 'spec.training.precision' },
   {
     what: 'TF32 with an empty resourceName',

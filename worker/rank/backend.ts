@@ -102,6 +102,10 @@ function openNccl(
   { compute, built, onNetwork, onWarning }: BackendOptions,
   device: DeviceHandshake,
 ): Backend {
+  if (device.usesCollectives && config.communication.algorithm !== 'Auto') {
+    const message = "NCCL's collectives choose their own algorithm; omit communication.algorithm or set it to Auto";
+    throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
+  }
   let opened: AllReducePlan | undefined;
   return {
     peerInfo: { ...device, port: 0, channels: 0 },
