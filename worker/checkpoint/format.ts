@@ -188,7 +188,8 @@ function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, head
   const tensors = info.state.map(locate);
   const { state: _, program = [], identity, ...others } = info;
   const { source, adapterConfig } = info.model?.pretrained ?? {};
-  const aspects = adapterConfig && source?.commit ? { adapterBase: `${source.name}@${source.commit}` } : {};
+  const aspects: Record<string, string> =
+    adapterConfig && source?.commit ? { adapterBase: `${source.name}@${source.commit}` } : {};
   return { ...others, identity: { aspects, ...identity, program }, tensors, totalBytes: headerEnd + end };
 }
 
