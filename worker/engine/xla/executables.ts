@@ -96,7 +96,7 @@ export class Executables {
         ? gpuOptions(deterministic || isReplicated, loopIterations)
         : isReplicated
           ? portableCpuOptions
-          : {};
+          : cpuOptions;
     const key = createHash('sha256')
       .update(JSON.stringify([fingerprint, options]))
       .update(text)
@@ -137,11 +137,18 @@ interface Module {
 }
 
 /**
+ * With XNNPACK, a large matmul keeps using the first values of a weight that is updated in place, so training silently
+ * computes its loss and gradients from stale weights.
+ */
+const cpuOptions: XlaOptions = { xla_cpu_use_xnnpack: false };
+
+/**
  * The ranks of a CPU job may run on different CPU models, and each updates its own copy of the weights. For the copies
  * to stay identical, an update uses only instructions that all models have, and no library that selects its kernels at
  * run time. With AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
  */
 const portableCpuOptions: XlaOptions = {
+  ...cpuOptions,
   xla_cpu_max_isa: 'SSE4_2',
   xla_cpu_experimental_ynn_fusion_type: '',
 };
