@@ -55,7 +55,7 @@ describe('a Hugging Face export', () => {
 
   it('rounds to bfloat16 like PyTorch, and says so in the config', async () => {
     await using folder = await temporary();
-    await write(folder.path, [[1.00390625, 1.01171875, 3.14159265]], { dtype: 'bfloat16' });
+    await write(folder.path, [[1.00390625, 1.01171875, Math.PI]], { dtype: 'bfloat16' });
     assert.deepEqual(await read(folder.path), [[1, 1.015625, 3.140625]]);
     assert.match(await readFile(path.join(folder.path, 'config.json'), 'utf8'), /"dtype": "bfloat16"/);
   });
