@@ -2,6 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Batch, defineTraining } from 'hayate';
 import { z } from 'zod';
 
+/** At startup, the worker reads the first batch twice for the job's identity. */
+const fingerprintPasses = 2;
 let passes = 0;
 
 const x = Float32Array.from({ length: 24 }, (_, at) => at / 24);
@@ -32,7 +34,7 @@ export default defineTraining({
   validation: {
     async *data({ parameters: { validationDataMs } }): AsyncGenerator<Batch> {
       passes += 1;
-      if (passes > 1) {
+      if (passes > fingerprintPasses + 1) {
         console.log('validation samples are read again');
         await sleep(validationDataMs);
       }
