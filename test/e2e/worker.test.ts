@@ -230,7 +230,7 @@ describe('worker processes @e2e', function () {
     const fullDisk = path.join(rig.directory, 'small-disk');
     mkdirSync(fullDisk);
     // Mounting a small file system requires root in the current namespace.
-    if (spawnSync('/bin/sh', ['-c', 'mount -t tmpfs -o size=16k tmpfs "$0"', fullDisk]).status !== 0)
+    if (spawnSync('/bin/sh', ['-c', 'mount -t tmpfs -o size=24k tmpfs "$0"', fullDisk]).status !== 0)
       skipTest(this, 'mounting a file system needs root');
     try {
       const workers = rig.start({ ...pair, checkpointDirectory: 'small-disk', everySteps: 5, steps: 20 });
