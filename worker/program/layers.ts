@@ -2,7 +2,7 @@ import { createRequire } from 'node:module';
 import { z } from 'zod';
 import type { LayersModel } from '../engine/tf.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
-import type { LoraDenseOptions } from '../engine/tfjs/layers/lora.ts';
+import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
 import type * as registered from '../engine/tfjs/layers/register.ts';
@@ -21,7 +21,8 @@ type Layer = LayersModel['layers'][number];
  * - `mask` is `[batchSize, contextLength]` and 0 for padding, like Hugging Face's `attention_mask`. It defaults to the
  *   Keras mask of `context`. A position that can attend to nothing gets only the output bias.
  * - The weights are `qkv_kernel` (with a context: `q_kernel` and `kv_kernel`), `output_kernel` and their `…_bias`.
- *   Kernels are `[inputs, outputs]`, with all query heads, then all key heads, then all value heads.
+ *   Kernels are `[inputs, outputs]`, with all query heads, then all key heads, then all value heads. `qkNorm`
+ *   adds `q_gamma` and `k_gamma`, `[headDim]`.
  * @throws TypeError if an option or the shape of an input is invalid
  * @example
  * const attention = multiHeadAttention({ numHeads: 8, numKeyValueHeads: 2, causal: true, rotary: { theta: 10000 } });
@@ -34,12 +35,16 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     numKeyValueHeads: integer(1).refine(dividesHeads, mustBe('a divisor of numHeads')).optional(),
     headDim: integer(1).optional(),
     causal: flag,
+    slidingWindow: integer(1).optional(),
+    scale: positive.optional(),
+    qkNorm: options(rmsNorm).optional(),
     rotary: select((value) =>
       isRecord(value) && 'frequencies' in value
         ? options({ frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')) })
         : options({ theta: positive }),
     ).optional(),
     useBias: flag,
+    useOutputBias: flag,
     dropout,
     kernelInitializer: initializer,
     outputInitializer: initializer,
@@ -59,6 +64,18 @@ export function loraDense(settings: LoraDenseOptions): Layer {
 }
 
 /**
+ * A frozen embedding with a LoRA adapter, like Keras's `Embedding` after `enable_lora`. It looks up the rows of
+ * embeddings + alpha / rank · lora_a · lora_b. As in PEFT, `lora_a` starts at 0, and there is no dropout.
+ * @throws TypeError if an option is invalid
+ * @example
+ * const embedding = loraEmbedding({ inputDim: 32000, outputDim: 768, rank: 8 });
+ */
+export function loraEmbedding(settings: LoraEmbeddingOptions): Layer {
+  const sizes = { inputDim: integer(1), outputDim: integer(1), rank: lora.rank, alpha: lora.alpha };
+  return create('loraEmbedding', settings, { ...sizes, embeddingsInitializer: initializer });
+}
+
+/**
  * Computes gamma · x / √(mean(x²) + epsilon) over the last axis, like PyTorch's `RMSNorm` (Zhang and Sennrich, 2019).
  * The weight `gamma` is `[features]` and starts at 1.
  * @throws TypeError if an option is invalid
@@ -66,7 +83,7 @@ export function loraDense(settings: LoraDenseOptions): Layer {
  * const norm = rmsNormalization({ epsilon: 1e-5 });
  */
 export function rmsNormalization(settings: RmsNormalizationOptions = {}): Layer {
-  return create('rmsNormalization', settings, { epsilon: positive.optional() });
+  return create('rmsNormalization', settings, rmsNorm);
 }
 
 /**
@@ -120,6 +137,7 @@ export function classTokenPooling(settings: LayerOptions = {}): Layer {
 const flag = z.boolean(mustBe('true or false')).optional();
 const positive = z.number(mustBe('a positive number')).positive();
 const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional();
+const rmsNorm = { epsilon: positive.optional(), zeroCentered: flag };
 const lora = { rank: integer(1), alpha: positive.optional(), dropout };
 const initializer = matching(
   (value) => isRecord(value) && 'apply' in value,

@@ -7,9 +7,10 @@ import type { GradientRule } from './rule.ts';
  * cannot be seeded per step and rank.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
-  return ({ q, k, v, mask, positions, causal, scale, dropout, layerName }) => {
+  return ({ q, k, v, mask, positions, causal, window, scale, dropout, layerName }) => {
     const inputs = { q, k, v, ...(mask && { mask }), ...(positions && { positions }) };
-    if (dropout === 0) return tf.engine().runKernel<Tensor[]>('Attention', inputs, { causal, scale })[0];
+    const attrs = { causal, scale, ...(window !== undefined && { window }) };
+    if (dropout === 0) return tf.engine().runKernel<Tensor[]>('Attention', inputs, attrs)[0];
     unfusedLayers.add(layerName);
     return undefined;
   };

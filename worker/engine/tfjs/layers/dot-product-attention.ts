@@ -12,6 +12,8 @@ export interface AttentionCall {
   positions?: tf.Tensor;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
+  /** A causal query attends to at most this many keys, including its own. */
+  window?: number | undefined;
   scale: number;
   dropout: number;
   layerName: string;
@@ -55,18 +57,22 @@ function plainAttention(call: AttentionCall): tf.Tensor {
 }
 
 /** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
-function visibleKeys({ q, k, mask, positions, causal }: AttentionCall): tf.Tensor | undefined {
+function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall): tf.Tensor | undefined {
   const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
   if (!causal) return unpadded;
   const indices = (length: number) => tf.tensor1d(Float32Array.from({ length }, (_, index) => index));
   const past = tf.cast(tf.greaterEqual(tf.reshape(indices(q.shape[1]), [-1, 1]), indices(k.shape[1])), 'float32');
   const visible = unpadded ? tf.mul(unpadded, past) : past;
-  if (positions === undefined) return visible;
+  if (positions === undefined && window === undefined) return visible;
   // Integers, since mixed precision would round large floats.
   const integers = tf.tensor1d(
     Int32Array.from({ length: k.shape[1] }, (_, index) => index),
     'int32',
   );
-  const firstKeys = tf.reshape(tf.sub(integers, positions), [-1, 1, q.shape[1], 1]);
-  return tf.mul(visible, tf.cast(tf.greaterEqual(integers, firstKeys), 'float32'));
+  const within = (distances: tf.Tensor) => {
+    const firstKeys = tf.reshape(tf.sub(integers, distances), [-1, 1, q.shape[1], 1]);
+    return tf.cast(tf.greaterEqual(integers, firstKeys), 'float32');
+  };
+  const inDocument = positions ? tf.mul(visible, within(positions)) : visible;
+  return window === undefined ? inDocument : tf.mul(inDocument, within(tf.scalar(window - 1, 'int32')));
 }

@@ -66,3 +66,38 @@ export class LoraDense extends ConfiguredLayer<LoraDenseOptions> {
     return tf.reshape(this.adapter(rows, y, training), [...x.shape.slice(0, -1), -1]);
   }
 }
+
+export interface LoraEmbeddingOptions extends LayerOptions, Omit<LoraOptions, 'dropout'> {
+  /** Rows of the table. */
+  inputDim: number;
+  /** Output features. */
+  outputDim: number;
+  /** Default: `tf.initializers.randomUniform({})`. */
+  embeddingsInitializer?: Initializer;
+}
+
+export class LoraEmbedding extends ConfiguredLayer<LoraEmbeddingOptions> {
+  static readonly className = 'LoraEmbedding';
+  private table!: LayerVariable;
+  private a!: LayerVariable;
+  private b!: LayerVariable;
+
+  override build(): void {
+    const { inputDim, outputDim, rank, embeddingsInitializer = initializers.randomUniform({}) } = this.options;
+    this.table = this.createWeight('embeddings', [inputDim, outputDim], embeddingsInitializer, { trainable: false });
+    this.a = this.createWeight('lora_a', [inputDim, rank]);
+    this.b = this.createWeight('lora_b', [rank, outputDim], initializers.randomNormal({ stddev: 1 }));
+    this.built = true;
+  }
+
+  override computeOutputShape(shape: Shape | Shape[]): Shape {
+    return [...(shape as Shape), this.options.outputDim];
+  }
+
+  protected forward([x]: [tf.Tensor]): tf.Tensor {
+    const { rank, alpha = rank } = this.options;
+    const ids = tf.reshape(x.dtype === 'int32' ? x : tf.cast(x, 'int32'), [-1]);
+    const update = tf.matMul(tf.mul(tf.gather(this.a.read(), ids), alpha / rank), this.b.read());
+    return tf.reshape(tf.add(tf.gather(this.table.read(), ids), update), [...x.shape, -1]);
+  }
+}

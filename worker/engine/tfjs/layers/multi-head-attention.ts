@@ -4,6 +4,7 @@ import { ConfiguredLayer, type Initializer, type LayerOptions } from './configur
 import { dotProductAttention } from './dot-product-attention.ts';
 import { kerasMaskOf } from './keras-masks.ts';
 import { type Adapter, createAdapter, type LoraOptions } from './lora.ts';
+import { createRmsNorm, type Normalization } from './rms-normalization.ts';
 import { type Rotary, rotate } from './rotary.ts';
 
 /** `qkv` is one adapter for the fused projection of self-attention, as for GPT-2's `c_attn`. */
@@ -23,10 +24,18 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
    * each document. A token then attends only to its own document. Needs `causal`. Default: false.
    */
   packed?: boolean;
+  /** A token attends to at most this many tokens, including itself. Needs `causal` and no context. Default: all. */
+  slidingWindow?: number | undefined;
+  /** The factor of the scores. Default: 1 / √`headDim`. */
+  scale?: number;
+  /** `rmsNormalization` of each query and key head before the rotary embeddings, as in Qwen3. Default: none. */
+  qkNorm?: { epsilon?: number; zeroCentered?: boolean } | undefined;
   /** Rotary embeddings of queries and keys, for example `{ theta: 10000 }`. Default: none. */
   rotary?: Rotary;
   /** Whether the projections have biases. Default: true. */
   useBias?: boolean;
+  /** For the output projection. Default: `useBias`. */
+  useOutputBias?: boolean;
   /** Dropout rate of the attention weights. It rules out the fused kernel. Default: 0. */
   dropout?: number;
   /** Default: `tf.initializers.glorotUniform({})`. */
@@ -47,6 +56,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   private isCrossAttention = false;
   private projectInputs!: (x: tf.Tensor, context: tf.Tensor, training: boolean) => tf.Tensor[];
   private projectOutput!: Projection;
+  private readonly norms = new Map<'q' | 'k', Normalization>();
   private readonly adapters = new Map<LoraTarget, Adapter>();
 
   override build(shapes: Shape | Shape[]): void {
@@ -65,6 +75,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       this.projectInputs = (input, source) => [q(input), ...tf.split(kv(source), 2, 1)];
     }
     this.projectOutput = this.projection('output', queryUnits, x[2], outputInitializer);
+    this.buildNorms();
     const keys = [(context ?? x)[2], keyUnits] as const;
     this.buildAdapters({
       q: [x[2], queryUnits],
@@ -84,28 +95,42 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   }
 
   protected forward([x, ...others]: [tf.Tensor, ...tf.Tensor[]], training: boolean): tf.Tensor {
-    const { causal = false, packed = false, dropout = 0, rotary } = this.options;
+    const { causal = false, packed = false, dropout = 0, rotary, slidingWindow = Infinity } = this.options;
     const context = others.find(({ rank }) => rank === 3) ?? x;
     const [q, k, v] = this.projectInputs(x, context, training) as QueryKeyValue;
     const heads = (rows: tf.Tensor, of: tf.Tensor) =>
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
-    const positioned = (tensor: tf.Tensor4D) => (rotary ? rotate(tensor, rotary) : tensor);
+    const positioned = (which: 'q' | 'k', tensor: tf.Tensor4D) => {
+      const normalized = (this.norms.get(which)?.(tensor) ?? tensor) as tf.Tensor4D;
+      return rotary ? rotate(normalized, rotary) : normalized;
+    };
     // Rotary scores depend only on distances, so the positions of a packed document need no shift.
     const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
     const kerasMask = kerasMaskOf(context);
     if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);
     const y = dotProductAttention({
-      q: positioned(heads(this.adapt('q', x, q, training), x)),
-      k: positioned(heads(this.adapt('k', context, k, training), context)),
+      q: positioned('q', heads(this.adapt('q', x, q, training), x)),
+      k: positioned('k', heads(this.adapt('k', context, k, training), context)),
       v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
       ...(positions && { positions }),
       causal,
-      scale: this.headDim ** -0.5,
+      window: slidingWindow < x.shape[1]! ? slidingWindow : undefined,
+      scale: this.options.scale ?? this.headDim ** -0.5,
       dropout: training ? dropout : 0,
       layerName: this.name,
     });
     return tf.reshape(this.adapt('output', y, this.projectOutput(y), training), x.shape);
+  }
+
+  private buildNorms(): void {
+    const { qkNorm, lora } = this.options;
+    if (qkNorm === undefined) return;
+    for (const which of ['q', 'k'] as const) {
+      const createGamma = (initializer: Initializer) =>
+        this.createWeight(`${which}_gamma`, [this.headDim], initializer, { trainable: lora === undefined });
+      this.norms.set(which, createRmsNorm(qkNorm, createGamma));
+    }
   }
 
   private buildAdapters(shapes: Record<LoraTarget, readonly [number, number]>): void {
@@ -126,12 +151,17 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   }
 
   private projection(name: string, features: number, units: number, initializer?: Initializer): Projection {
-    const { useBias = true, kernelInitializer = initializers.glorotUniform({}) } = this.options;
+    const {
+      useBias = true,
+      useOutputBias = useBias,
+      kernelInitializer = initializers.glorotUniform({}),
+    } = this.options;
     const trainable = this.options.lora === undefined;
     const kernel = this.createWeight(`${name}_kernel`, [features, units], initializer ?? kernelInitializer, {
       trainable,
     });
-    const bias = useBias ? this.createWeight(`${name}_bias`, [units], undefined, { trainable }) : undefined;
+    const hasBias = name === 'output' ? useOutputBias : useBias;
+    const bias = hasBias ? this.createWeight(`${name}_bias`, [units], undefined, { trainable }) : undefined;
     return (x) =>
       tf.fused.matMul({ a: tf.reshape(x, [-1, features]), b: kernel.read(), ...(bias && { bias: bias.read() }) });
   }
@@ -148,6 +178,8 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     }
     if (this.options.packed && (!this.options.causal || context !== undefined || others.length === 0))
       throw new TypeError(`${this.name}: packed attention must be causal, and takes [x, positions]`);
+    if (this.options.slidingWindow !== undefined && (!this.options.causal || context !== undefined))
+      throw new TypeError(`${this.name}: slidingWindow needs causal self-attention`);
     return { x, context };
   }
 

@@ -2,7 +2,7 @@
 import { serialization } from '@tensorflow/tfjs-core';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { trackKerasMasks } from './keras-masks.ts';
-import { LoraDense } from './lora.ts';
+import { LoraDense, LoraEmbedding } from './lora.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
@@ -12,6 +12,7 @@ export const layerClasses = {
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
   loraDense: LoraDense,
+  loraEmbedding: LoraEmbedding,
   multiHeadAttention: MultiHeadAttention,
   positionEmbedding: PositionEmbedding,
   rmsNormalization: RmsNormalization,

@@ -1,27 +1,40 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
-import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
+import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 
 export interface RmsNormalizationOptions extends LayerOptions {
   /** Added to the mean square. Default: 1e-6. */
   epsilon?: number;
+  /** Whether to multiply by 1 + gamma, with gamma starting at 0, as Gemma does. Default: false. */
+  zeroCentered?: boolean;
 }
 
 export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
   static readonly className = 'RmsNormalization';
-  private gamma!: LayerVariable;
+  private normalize!: Normalization;
 
   override build(shape: Shape | Shape[]): void {
     const features = shape.at(-1);
     if (typeof features !== 'number')
       throw new TypeError(`${this.name} needs one input of [batchSize, …, features], not ${JSON.stringify(shape)}`);
-    this.gamma = this.createWeight('gamma', [features], initializers.ones());
+    this.normalize = createRmsNorm(this.options, (initializer) => this.createWeight('gamma', [features], initializer));
     this.built = true;
   }
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
-    return tf.mul(normalize(x, this.options.epsilon ?? 1e-6), this.gamma.read());
+    return this.normalize(x);
   }
+}
+
+export type Normalization = (x: tf.Tensor) => tf.Tensor;
+
+/** Normalizes the last axis. */
+export function createRmsNorm(
+  { epsilon = 1e-6, zeroCentered = false }: RmsNormalizationOptions,
+  createGamma: (initializer: Initializer) => LayerVariable,
+): Normalization {
+  const gamma = createGamma(zeroCentered ? initializers.zeros() : initializers.ones());
+  return (x) => tf.mul(normalize(x, epsilon), zeroCentered ? tf.add(gamma.read(), 1) : gamma.read());
 }
 
 /** y = r · x and dx = r · (dy − y · mean(dy · y)), with r = 1 / √(mean(x²) + ε). */

@@ -17,6 +17,7 @@ interface Problem {
   causal?: boolean;
   masked?: boolean;
   packed?: boolean;
+  window?: number;
 }
 
 const [batch, heads] = [4, 4];
@@ -30,11 +31,12 @@ const isAttended = (sample: number, key: number, keys: number) =>
 const positionOf = (sample: number, query: number, queries: number) => query % Math.ceil(queries / (sample + 1) ** 2);
 
 /** From q, k, v, dy and the mask or the positions to y, dq, dk and dv. */
-function computationOf({ queries, keys, keyHeads, headSize, causal = false, masked, packed }: Problem): Computation {
+function computationOf(problem: Problem): Computation {
+  const { queries, keys, keyHeads, headSize, causal = false, masked, packed, window } = problem;
   const q: TensorType = { shape: [batch, queries, heads, headSize], type: 'f32' };
   const k: TensorType = { shape: [batch, keys, keyHeads, headSize], type: 'f32' };
   const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }), ...(packed && { positions: 4 }) };
-  const attrs = { causal, scale: headSize ** -0.5 };
+  const attrs = { causal, scale: headSize ** -0.5, ...(window && { window }) };
   return {
     values: [
       q,
@@ -82,7 +84,7 @@ function run(client: PjrtClient, problem: Problem, precision: Target['precision'
 const total = (terms: number[]) => terms.reduce((a, b) => a + b, 0);
 
 function formula(
-  { queries, keys, keyHeads, headSize, causal, masked, packed }: Problem,
+  { queries, keys, keyHeads, headSize, causal, masked, packed, window = Infinity }: Problem,
   [q, k, v]: number[][],
 ): number[] {
   return range(batch * queries * heads).flatMap((row) => {
@@ -90,6 +92,7 @@ function formula(
     const offsets = range(keys)
       .filter((key) => (!causal || key <= query) && (!masked || isAttended(sample, key, keys)))
       .filter((key) => !packed || key >= query - positionOf(sample, query, queries))
+      .filter((key) => key > query - window)
       .map((key) => ((sample * keys + key) * keyHeads + Math.floor(head / (heads / keyHeads))) * headSize);
     const scores = offsets.map((at) => total(range(headSize).map((d) => q![row * headSize + d]! * k![at + d]!)));
     const weights = scores.map((score) => Math.exp(score / Math.sqrt(headSize)));
@@ -135,6 +138,15 @@ describe('the choice of an attention kernel', () => {
     assert.deepEqual(calls({ packed: true }), calls({ masked: true }));
   });
 
+  it("is cuDNN's sliding window, unless a bias can hold the window", () => {
+    const windowed = { ...problem, keys: 16, causal: true, window: 5 };
+    const { text } = lowerComputation(computationOf(windowed), hopper);
+    assert.equal(text.match(/fmhaSoftmax.*sliding_window_length\\":5/g)?.length, 2);
+    const packed = lowerComputation(computationOf({ ...windowed, packed: true }), hopper).text;
+    assert.equal(packed.match(/fmhaScaleBiasSoftmax/g)?.length, 2);
+    assert.doesNotMatch(packed, /sliding_window_length/);
+  });
+
   const fallbacks: [Partial<Problem & Target>, RegExp][] = [
     [{ headSize: 20 }, /multiple of 8 and at most 256, but is 20/],
     [{ headSize: 160, computeCapability: 8 }, /at most 128/],
@@ -164,6 +176,9 @@ describe('plain attention @native', () => {
     { queries: 3, keys: 5, keyHeads: 1, headSize: 2, masked: true },
     { queries: 5, keys: 4, keyHeads: 2, headSize: 2, causal: true, masked: true },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, packed: true },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3 },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3, packed: true },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 2, masked: true },
   ]) {
     it(`matches the formula and its finite differences for ${JSON.stringify(problem)}`, () => {
       const expected = reference(problem);
@@ -191,6 +206,8 @@ describe('cuDNN attention @gpu', () => {
     { queries: 197, keys: 197, keyHeads: 1, headSize: 80, masked: true },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, masked: true },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, packed: true },
+    { queries: 512, keys: 512, keyHeads: 1, headSize: 256, causal: true, window: 5 },
+    { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, window: 100, packed: true },
     { queries: 16, keys: 16, keyHeads: 4, headSize: 20, causal: true },
   ]) {
     it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {

@@ -15,34 +15,55 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
 type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions'>;
-type AttentionAttrs = { causal: boolean; scale: number };
+type AttentionAttrs = { causal: boolean; scale: number; window?: number };
 
 /** Finite, and a power of two so that cuDNN's online softmax rescales it without rounding. */
 const maskedScore = -(2 ** 41);
 
+/** How far each key is before each query, with the queries and keys as the last two axes of `shape`. */
+function distances({ builder }: Tensor, shape: readonly number[]): Tensor {
+  return sub(builder.iota(shape, shape.length - 2), builder.iota(shape, shape.length - 1));
+}
+
 /** Hides the keys before each query's document: [B, T] to [B, T, T]. Every query still sees its own key. */
 function documentBias(positions: Tensor): Tensor {
-  const { builder } = positions;
   const shape = [...positions.shape, sizeOf(positions, 1)];
-  const distance = sub(builder.iota(shape, 1), builder.iota(shape, 2));
-  const isVisible = compare(distance, '<=', broadcast(positions, shape, [0, 1]));
-  return select(isVisible, 0, builder.constant(maskedScore, 'f32'));
+  const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
+  return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
+}
+
+/** cuDNN takes a sliding window or a bias, but not both. With a bias, the window therefore becomes part of it. */
+function withBias(operands: AttentionOperands, bias: Tensor | undefined): AttentionOperands {
+  const { q, k, window } = operands;
+  if (bias === undefined || window === undefined) return { ...operands, bias };
+  const isInWindow = compare(distances(q, [sizeOf(q, 0), sizeOf(q, 1), sizeOf(k, 1)]), '<', window);
+  return { ...operands, bias: select(isInWindow, bias, maskedScore), window: undefined };
+}
+
+/** Whether each query has a key that the mask leaves, broadcastable to [B, T]. */
+function hasVisibleKeys({ q, k, causal, window }: AttentionOperands, mask: Tensor): Tensor {
+  const { builder } = q;
+  if (window === undefined) {
+    const firstKey = reduce('min', select(mask, builder.iota(mask.shape, 1), Infinity), [1]);
+    return compare(stack([firstKey], 1), '<=', causal ? builder.iota([sizeOf(q, 1)], 0) : sizeOf(k, 1) - 1);
+  }
+  const distance = distances(q, [sizeOf(q, 0), sizeOf(q, 1), sizeOf(k, 1)]);
+  const toPastKeys = select(compare(distance, '>=', 0), distance, Infinity);
+  return compare(reduce('min', select(stack([mask], 1), toPastKeys, Infinity), [2]), '<', window);
 }
 
 /**
  * Turns the key mask into a bias. cuDNN's gradients are wrong for a query whose keys are all masked. Such a query is
  * left unmasked instead, and `zeroEmptyQueries` discards its output and its gradient.
  */
-function applyMask({ q, k, v, mask, positions }: AttentionInputs, { causal, scale }: AttentionAttrs) {
-  const operands: AttentionOperands = { q, k, v, causal, scale, bias: positions && documentBias(positions) };
-  if (mask === undefined) return { operands, zeroEmptyQueries: (x: Tensor) => x };
-  const { builder } = q;
-  const firstKey = reduce('min', select(mask, builder.iota(mask.shape, 1), Infinity), [1]);
-  const lastKey = causal ? builder.iota([sizeOf(q, 1)], 0) : sizeOf(k, 1) - 1;
-  const hasKeys = compare(stack([firstKey], 1), '<=', lastKey);
-  const keyBias = select(mask, 0, builder.constant(maskedScore, 'f32'));
+function applyMask({ q, k, v, mask, positions }: AttentionInputs, { causal, scale, window }: AttentionAttrs) {
+  const unmasked: AttentionOperands = { q, k, v, causal, scale, window, bias: undefined };
+  if (mask === undefined)
+    return { operands: withBias(unmasked, positions && documentBias(positions)), zeroEmptyQueries: (x: Tensor) => x };
+  const hasKeys = hasVisibleKeys(unmasked, mask);
+  const keyBias = select(mask, 0, q.builder.constant(maskedScore, 'f32'));
   return {
-    operands: { ...operands, bias: select(stack([hasKeys], 2), stack([keyBias], 1), 0) },
+    operands: withBias(unmasked, select(stack([hasKeys], 2), stack([keyBias], 1), 0)),
     zeroEmptyQueries: (x: Tensor) => select(broadcast(hasKeys, x.shape, [0, 1]), x, 0),
   };
 }
@@ -62,11 +83,14 @@ function groupHeads(x: Tensor, k: Tensor): Tensor {
 }
 
 /** Float32 of shape [B, Hkv, G, T, S]. */
-function scoresOf({ q, k, bias, causal, scale }: AttentionOperands, precision: Precision): Tensor {
+function scoresOf({ q, k, bias, causal, window, scale }: AttentionOperands, precision: Precision): Tensor {
   const scaled = mul(einsum('bthgd,bshd->bhgts', groupHeads(q, k), k, precision, 'f32'), scale);
-  const { builder, shape } = scaled;
+  const { shape } = scaled;
   const scores = bias === undefined ? scaled : add(scaled, broadcast(bias, shape, [0, 3, 4]));
-  return causal ? select(compare(builder.iota(shape, 4), '<=', builder.iota(shape, 3)), scores, maskedScore) : scores;
+  if (!causal) return scores;
+  const distance = distances(q, shape);
+  const past = select(compare(distance, '>=', 0), scores, maskedScore);
+  return window === undefined ? past : select(compare(distance, '<', window), past, maskedScore);
 }
 
 function plainAttention(operands: AttentionOperands, precision: Precision): Tensor[] {

@@ -5,7 +5,13 @@ import { convert, f32 } from '../stablehlo/types.ts';
 import type { Inputs, Target } from './lowering.ts';
 
 /** q is [B, T, H, D]; k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
-export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & { bias: Tensor | undefined; causal: boolean; scale: number };
+export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & {
+  bias: Tensor | undefined;
+  causal: boolean;
+  /** A causal query attends to at most this many keys, including its own. */
+  window: number | undefined;
+  scale: number;
+};
 
 /** y and dy are [B, T, H, D], and logSumExp is [B, H, T]. */
 export type BackwardOperands = Inputs<'y' | 'dy' | 'logSumExp'>;
@@ -76,7 +82,7 @@ export function cudnnAttentionGrad(
 /** The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin. */
 function customCall(
   pass: string,
-  { q, k, bias, causal, scale }: AttentionOperands,
+  { q, k, bias, causal, window, scale }: AttentionOperands,
   operands: readonly Tensor[],
   outputs: readonly TensorType[],
   dots: object,
@@ -86,6 +92,7 @@ function customCall(
     fmha_scale: scale,
     is_flash_attention: true,
     mask_type: causal ? 'CAUSAL' : 'NO_MASK',
+    ...(window !== undefined && { sliding_window_length: window }),
     max_seg_per_batch: 1,
     intermediate_tensor_shape: {
       element_type: 'BF16',
