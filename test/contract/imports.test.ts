@@ -36,7 +36,7 @@ const pure = [
   /^worker\/communication\/device\//,
   /^worker\/communication\/transport\/hello\.ts$/,
   /^worker\/timeline\/(recorded-step|delay-breakdown|replay|trace)\.ts$/,
-  /^worker\/checkpoint\/(format|identity|state|state-buffer|history)\.ts$/,
+  /^worker\/checkpoint\/(format|identity|shards|state|state-buffer|history)\.ts$/,
   /^worker\/membership\/(quorum|mismatch)\.ts$/,
   /^worker\/validation\/early-stopping\.ts$/,
   /^worker\/program\/program-error\.ts$/,

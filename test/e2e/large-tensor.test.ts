@@ -13,7 +13,7 @@ import { readModel } from '../../worker/model-files/read-model.ts';
 import { readWeights } from '../../worker/model-files/read-weights.ts';
 import { readTensor } from '../../worker/model-files/source-tensor.ts';
 import { writeModel } from '../../worker/model-files/write-model.ts';
-import { download } from '../../worker/step/download.ts';
+import { download } from '../../worker/step/state-transfer.ts';
 import { defaultStorage as storage } from '../../worker/storage/open-storage.ts';
 
 describe('a tensor above 4 GiB @long', function () {
@@ -51,7 +51,7 @@ describe('a tensor above 4 GiB @long', function () {
 
     const engine = await openEngine('xla');
     const handle = engine.upload(data, shape, 'float32');
-    await restores(() => download(engine, [{ handle, data }]));
+    await restores(() => download(engine, [{ ...state.tensors[0]!, handle }]));
     engine.free(handle);
     engine.dispose();
   });

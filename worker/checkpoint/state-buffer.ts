@@ -1,5 +1,5 @@
-import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
+import { heldElements, takeShard } from './shards.ts';
 import type { TrainingState } from './state.ts';
 
 export interface StateLayout<T extends TensorSpec = TensorSpec> {
@@ -14,8 +14,9 @@ export function allTensors<T extends TensorSpec>({ tensors, frozen = [] }: State
   return [...tensors, ...frozen];
 }
 
+/** Counts only the part of each tensor that is held. */
 export function totalBytes(tensors: readonly TensorSpec[]): number {
-  return tensors.reduce((sum, { shape }) => sum + 4 * elementsOf(shape), 0);
+  return tensors.reduce((sum, tensor) => sum + 4 * heldElements(tensor), 0);
 }
 
 /** Omits the optimizer slots, which are named `<variable>/<slot>`. */
@@ -28,12 +29,22 @@ export function withoutSlots<T extends TensorSpec>(tensors: readonly T[]): T[] {
 export function allocateState(layout: StateLayout): TrainingState {
   const buffer = new SharedArrayBuffer(totalBytes(allTensors(layout)));
   let offset = 0;
-  const allocate = ({ name, shape }: TensorSpec): StateTensor => {
-    const data = new Float32Array(buffer, offset, elementsOf(shape));
+  const allocate = (tensor: TensorSpec): StateTensor => {
+    const data = new Float32Array(buffer, offset, heldElements(tensor));
     offset += data.byteLength;
-    return { name, shape, data };
+    return { ...specOf(tensor), data };
   };
   return { step: 0, ...mapTensors(layout, allocate) };
+}
+
+export function specOf({ name, shape, shard }: TensorSpec): TensorSpec {
+  return { name, shape, ...(shard && { shard }) };
+}
+
+/** Views of the parts of `state` that `layout` holds. The tensors of `state` are whole, or those parts already. */
+export function takeShards(state: TrainingState, layout: StateLayout): TrainingState {
+  const shards = new Map(allTensors(layout).map(({ name, shard }) => [name, shard]));
+  return { ...state, ...mapTensors(state, (tensor) => takeShard(tensor, shards.get(tensor.name))) };
 }
 
 export function mapTensors<T extends TensorSpec, U extends TensorSpec>(
@@ -60,10 +71,10 @@ export interface PackedTensor extends TensorSpec {
   byteOffset: number;
 }
 
-export function packTensor({ name, shape, data: { buffer, byteOffset } }: StateTensor): PackedTensor {
-  return { name, shape, buffer, byteOffset };
+export function packTensor({ data: { buffer, byteOffset }, ...spec }: StateTensor): PackedTensor {
+  return { ...specOf(spec), buffer, byteOffset };
 }
 
-export function unpackTensor({ name, shape, buffer, byteOffset }: PackedTensor): StateTensor {
-  return { name, shape, data: new Float32Array(buffer, byteOffset, elementsOf(shape)) };
+export function unpackTensor({ buffer, byteOffset, ...spec }: PackedTensor): StateTensor {
+  return { ...spec, data: new Float32Array(buffer, byteOffset, heldElements(spec)) };
 }

@@ -1,6 +1,9 @@
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
+import { allTensors, mapTensors, type StateLayout, specOf, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
+import { shardOf } from '../communication/collective/sharded.ts';
+import { shardingOf } from '../communication/schedule/sharding.ts';
+import type { Bucket } from '../communication/types.ts';
 import { type Initialization, initializeTensor } from '../engine/fill.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { initializationOf } from '../engine/tfjs/large-weights.ts';
@@ -27,6 +30,22 @@ export function stateInitializers(
   );
   const frozen = described.frozen.map(({ data, ...spec }) => ({ ...spec, initialization: initializationOf(data) }));
   return { tensors, frozen };
+}
+
+/**
+ * The parts of the state that a rank holds under a plan. The state buffer, initialization and checkpoints follow from
+ * this alone. The lowest ranks must hold one of each shard, since they write the checkpoints.
+ * @param ranksPerHost as in the all-reduce plan
+ */
+export function stateLayout(
+  { initializers, buckets }: { initializers: StateInitializers; buckets: readonly Bucket[] },
+  { rank = 0, ranksPerHost = 1 } = {},
+): StateLayout {
+  const count = shardingOf(buckets)?.shards;
+  if (count === undefined) return mapTensors(initializers, specOf);
+  const shard = { index: shardOf(rank, { worldSize: count, ranksPerHost }), count };
+  const replicated = new Set(withoutSlots(allTensors(initializers)));
+  return mapTensors(initializers, (tensor) => specOf(replicated.has(tensor) ? tensor : { ...tensor, shard }));
 }
 
 /** Allocates and computes the state of step 0 on the calling thread. */

@@ -1,9 +1,18 @@
 import type { Preprocessing } from '../program/pixels.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 
+/** One of `count` equal parts of a flattened tensor. The last ones may be shorter or empty. */
+export interface Shard {
+  index: number;
+  count: number;
+}
+
 export interface TensorSpec {
   name: string;
+  /** Of the whole tensor. */
   shape: readonly number[];
+  /** Set if only this part is held. See checkpoint/shards.ts. */
+  shard?: Shard | undefined;
 }
 
 /** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */

@@ -123,7 +123,8 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { state, rank, snapshotLock } = this.#request;
     const { weights, completedSteps } = this.#trainer;
-    if (snapshotLock === undefined) return weights.save(completedSteps, undefined, this.#consolidator?.slots).tensors;
+    if (snapshotLock === undefined)
+      return weights.save(completedSteps, undefined, this.#consolidator?.slots).tensors.filter(({ shard }) => !shard);
     // Other ranks only compare their final weights.
     const tensors = rank === 0 ? state.tensors : withoutSlots(state.tensors);
     if (this.#snapshotStep !== completedSteps) weights.save(completedSteps, tensors, this.#consolidator?.slots);

@@ -3,8 +3,8 @@ import { tensorNames } from '../compile/initial-state.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { Variable } from '../graph/graph.ts';
 import { variablesOf } from '../memory/actions.ts';
-import { download } from './download.ts';
 import type { RunRequest } from './messages.ts';
+import { download } from './state-transfer.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 
@@ -54,7 +54,7 @@ export class Consolidator {
     for (const [slot, gather] of plan.slotGathers?.entries() ?? []) {
       const reader: StepContext['reader'] = (handle, which) => {
         const data = this.#target(trained[which] as number, slot);
-        if (data !== undefined) download(context.engine, [{ handle, data }]);
+        if (data !== undefined) download(context.engine, [{ name: '', shape: [data.length], handle, data }]);
         return { data: data ?? new Float32Array(), transfer: 0 };
       };
       trainStep(gather, { ...context, reader }, [], 0);

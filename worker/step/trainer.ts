@@ -1,7 +1,8 @@
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
-import { shardOf } from '../communication/collective/sharded.ts';
+import { takeShards } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
+import { stateLayout } from '../compile/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
@@ -59,9 +60,8 @@ export class Trainer {
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
     engine.compiler?.reserve(peakBytes(training));
-    const sharding = shardingOf(training.buckets);
-    const owned = sharding && { index: shardOf(rank, { worldSize, ranksPerHost }), count: worldSize };
-    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, state, steps, owned);
+    const held = takeShards(state, stateLayout(training, { rank, ranksPerHost }));
+    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
     const ledger = openLedger(engine, graph, weights);
     this.#request = request;
     this.#completedSteps = state.step;

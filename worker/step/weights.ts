@@ -1,5 +1,6 @@
+import { heldElements } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { shardElements } from '../communication/schedule/sharding.ts';
+import { allTensors, specOf } from '../checkpoint/state-buffer.ts';
 import { tensorNames } from '../compile/initial-state.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
 import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
@@ -8,17 +9,11 @@ import { allFinite, elementsOf, type Handle, type HostData } from '../engine/ten
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
+import type { Shard, StateTensor } from '../graph/saved-model.ts';
 import type { Pass } from '../memory/event.ts';
 import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerOptions } from '../program/define.ts';
-import { download } from './download.ts';
-
-/** A rank's part of the optimizer state. See communication/schedule/sharding.ts. */
-interface Shard {
-  index: number;
-  count: number;
-}
+import { download, padded } from './state-transfer.ts';
 
 /** Variables and optimizer slots on an engine. */
 export class Weights {
@@ -40,9 +35,11 @@ export class Weights {
   readonly #decays: readonly boolean[];
   /** Per variable: its handle, followed by those of its optimizer slots. */
   readonly #handles: readonly (readonly Handle[])[];
+  /** The parts of the state that this rank holds, and their handles. */
+  readonly #held = new Map<string, { tensor: StateTensor; handle: Handle }>();
   readonly #frozen: ReadonlyMap<string, StateTensor>;
 
-  /** Uploads `state`, which must have the same tensors as `initialState`. `steps` is the job's total. */
+  /** Uploads `state`, whose tensors must be those of `stateLayout`. `steps` is the job's total. */
   constructor(
     engine: Engine,
     variables: readonly Variable[],
@@ -50,9 +47,8 @@ export class Weights {
     worldSize: number,
     state: TrainingState,
     steps: number,
-    shard: Shard = { index: 0, count: 1 },
   ) {
-    this.shard = shard;
+    this.shard = allTensors(state).find(({ shard }) => shard)?.shard ?? { index: 0, count: 1 };
     this.#frozen = new Map(state.frozen?.map((tensor) => [tensor.name, tensor]));
     const given = new Map(state.tensors.map((tensor) => [tensor.name, tensor]));
     this.#engine = engine;
@@ -65,11 +61,13 @@ export class Weights {
     this.#decays = variables.map(({ name }) => mayDecay(settings, name));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
-      const upload = (data: Float32Array) => engine.upload(data, shape, 'float32');
-      if (kind === 'accumulated') return [upload(new Float32Array(elementsOf(shape)))];
-      return tensorNames(variable, settings).map((name, at) => {
-        const { data } = given.get(name) as StateTensor;
-        return at === 0 || shard.count === 1 ? upload(data) : uploadShard(engine, data, shard);
+      if (kind === 'accumulated') return [engine.upload(new Float32Array(elementsOf(shape)), shape, 'float32')];
+      return tensorNames(variable, settings).map((name) => {
+        const tensor = given.get(name)!;
+        const uploaded = padded(tensor);
+        const handle = engine.upload(uploaded.data, uploaded.shape, 'float32');
+        this.#held.set(name, { tensor, handle });
+        return handle;
       });
     });
   }
@@ -77,7 +75,7 @@ export class Weights {
   /** The data of a constant. Frozen weights are taken from the state. */
   constantData({ data, weight }: Constant): HostData {
     const frozen = weight === undefined ? undefined : this.#frozen.get(weight);
-    return frozen?.data ?? data;
+    return frozen === undefined ? data : padded(frozen).data;
   }
 
   /** The variable itself, or one of its optimizer slots. */
@@ -184,27 +182,23 @@ export class Weights {
   /**
    * Copies the state to the host. Waits for all updates.
    * @param targets the tensors to overwrite. By default, all tensors are copied to new memory.
-   * @param consolidated the whole slots of a sharded optimizer. Sharded slots that it lacks are omitted.
+   * @param consolidated the whole slots of a sharded optimizer.
    */
   save(
     step: number,
     targets?: readonly StateTensor[],
     consolidated?: ReadonlyMap<string, Float32Array>,
   ): TrainingState {
-    const sources = new Map<string, { shape: readonly number[]; source: Handle | Float32Array }>();
-    for (const variable of this.#variables) {
-      for (const [at, name] of tensorNames(variable, this.#settings).entries()) {
-        const source = at > 0 && this.shard.count > 1 ? consolidated?.get(name) : this.handleOf(variable.index, at - 1);
-        if (source !== undefined) sources.set(name, { shape: variable.shape, source });
-      }
-    }
-    const tensors =
-      targets ?? [...sources].map(([name, { shape }]) => ({ name, shape, data: new Float32Array(elementsOf(shape)) }));
+    const allocate = (spec: StateTensor) => {
+      const held = consolidated?.has(spec.name) ? { name: spec.name, shape: spec.shape } : specOf(spec);
+      return { ...held, data: new Float32Array(heldElements(held)) };
+    };
+    const tensors = targets ?? [...this.#held.values()].map(({ tensor }) => allocate(tensor));
     const onDevice = [];
-    for (const { name, data } of tensors) {
-      const source = sources.get(name)?.source;
-      if (source instanceof Float32Array) data.set(source);
-      else onDevice.push({ handle: source as Handle, data });
+    for (const target of tensors) {
+      const { tensor, handle } = this.#held.get(target.name)!;
+      if (tensor.shard && !target.shard) target.data.set(consolidated?.get(target.name) ?? []);
+      else onDevice.push({ ...target, handle });
     }
     download(this.#engine, onDevice);
     return { step, tensors };
@@ -213,12 +207,6 @@ export class Weights {
   free(): void {
     for (const handle of this.#handles.flat()) this.#engine.free(handle);
   }
-}
-
-function uploadShard(engine: Engine, whole: Float32Array, { index, count }: Shard): Handle {
-  const data = new Float32Array(shardElements(whole.length, count));
-  data.set(whole.subarray(index * data.length, (index + 1) * data.length));
-  return engine.upload(data, [data.length], 'float32');
 }
 
 /** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */

@@ -1,0 +1,32 @@
+import { shardElements } from '../communication/schedule/sharding.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import type { Shard, StateTensor, TensorSpec } from '../graph/saved-model.ts';
+
+/*
+ * Which elements of the state a rank holds (ADR 35). A tensor is either replicated, or flattened and cut into equal
+ * shards. All sharded tensors of a rank have the same `Shard`. On the host and in files, a shard has no padding.
+ */
+
+/** The elements from `first` up to, but excluding, `end` of a flattened tensor. */
+export interface ElementRange {
+  first: number;
+  end: number;
+}
+
+export function rangeOf({ shape, shard = { index: 0, count: 1 } }: Omit<TensorSpec, 'name'>): ElementRange {
+  const elements = elementsOf(shape);
+  const at = (index: number) => Math.min(elements, index * shardElements(elements, shard.count));
+  return { first: at(shard.index), end: at(shard.index + 1) };
+}
+
+export function heldElements(tensor: Omit<TensorSpec, 'name'>): number {
+  const { first, end } = rangeOf(tensor);
+  return end - first;
+}
+
+/** A view of a shard of a whole tensor. Returns `tensor` itself if it is a shard already, or `shard` is undefined. */
+export function takeShard(tensor: StateTensor, shard: Shard | undefined): StateTensor {
+  if (shard === undefined || tensor.shard !== undefined) return tensor;
+  const { first, end } = rangeOf({ ...tensor, shard });
+  return { ...tensor, shard, data: tensor.data.subarray(first, end) };
+}

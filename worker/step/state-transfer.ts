@@ -1,0 +1,37 @@
+import { shardElements } from '../communication/schedule/sharding.ts';
+import type { Engine } from '../engine/engine.ts';
+import { elementsOf, type Handle } from '../engine/tensor.ts';
+import type { Transfer } from '../engine/transfers.ts';
+import type { StateTensor } from '../graph/saved-model.ts';
+
+/** A tensor of the state as an engine holds it. A shard is flat, and padded with zeros to the length of the first. */
+export function padded({ shape, shard, data }: StateTensor): { shape: readonly number[]; data: Float32Array } {
+  if (shard === undefined) return { shape, data };
+  const length = shardElements(elementsOf(shape), shard.count);
+  if (length === data.length) return { shape: [length], data };
+  const copy = new Float32Array(length);
+  copy.set(data);
+  return { shape: [length], data: copy };
+}
+
+/** Keeps the copy engine busy, and bounds the staging memory that XLA allocates if the target is not page-locked. */
+const maxInFlightBytes = 256 << 20;
+
+/** Copies tensors to the host with overlapping transfers, and waits for all of them. Drops the padding of shards. */
+export function download(engine: Engine, tensors: readonly (StateTensor & { handle: Handle })[]): void {
+  const inFlight: { transfer: Transfer; staged: Float32Array; data: Float32Array }[] = [];
+  let inFlightBytes = 0;
+  const awaitOldest = () => {
+    const { transfer, staged, data } = inFlight.shift()!;
+    engine.transfers?.wait(transfer);
+    if (staged !== data) data.set(staged.subarray(0, data.length));
+    inFlightBytes -= staged.byteLength;
+  };
+  for (const tensor of tensors) {
+    const staged = padded(tensor).data;
+    inFlight.push({ transfer: engine.send(tensor.handle, staged), staged, data: tensor.data });
+    inFlightBytes += staged.byteLength;
+    while (inFlightBytes > maxInFlightBytes) awaitOldest();
+  }
+  while (inFlight.length > 0) awaitOldest();
+}
