@@ -58,7 +58,18 @@ const configMap = z
 export const program = z
   .object({
     builtin: z
-      .enum(['mnist', 'alexnet', 'vgg16', 'resnet50', 'gpt2', 'vit', 'causal-lm', 'image-classification'])
+      .enum([
+        'mnist',
+        'alexnet',
+        'vgg16',
+        'resnet50',
+        'gpt2',
+        'vit',
+        'causal-lm',
+        'dpo',
+        'text-classification',
+        'image-classification',
+      ])
       .optional()
       .describe('Name of a built-in program.'),
     module: z

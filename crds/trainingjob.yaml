@@ -262,6 +262,8 @@ spec:
                             - gpt2
                             - vit
                             - causal-lm
+                            - dpo
+                            - text-classification
                             - image-classification
                         module:
                           type: string

@@ -1,8 +1,8 @@
 import type { LayersModel, Tensor } from '../engine/tf.ts';
-import { pretrainedInfoOf } from '../program/pretrained.ts';
 import type { Variable } from './graph.ts';
 import { leafLayers } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
+import { pretrainedParts } from './reference-model.ts';
 import type { SavedModel, StateTensor } from './saved-model.ts';
 import { deduplicateLayerNames } from './weight-names.ts';
 
@@ -41,7 +41,8 @@ export function describeModel(
       },
     ];
   });
-  const pretrained = pretrainedInfoOf(leafLayers(model));
+  const pretrained = pretrainedParts(model).info;
+  const distinct = [...new Map(all.map((weight) => [weight.name, weight])).values()];
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));
     return {
@@ -50,7 +51,7 @@ export function describeModel(
         weights: all.map(({ name, layersName }) => ({ name, layersName })),
         ...(pretrained && { pretrained }),
       },
-      frozen: all.filter(({ name }) => !changed.has(name)).map(({ name, shape, data }) => ({ name, shape, data })),
+      frozen: distinct.filter(({ name }) => !changed.has(name)).map(({ name, shape, data }) => ({ name, shape, data })),
     };
   };
 }

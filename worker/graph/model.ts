@@ -10,6 +10,7 @@ import { GraphError } from './graph-error.ts';
 import { leafLayers, rejectUnsupportedLayers } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 import type { WeightOrigin } from './recording.ts';
+import { pretrainedParts, referenceName } from './reference-model.ts';
 import { prefixesOf, uniqueName } from './weight-names.ts';
 
 export interface CaptureRequest<P> {
@@ -115,10 +116,14 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const trainable = new Set<unknown>(model.trainableWeights);
   const leaves = leafLayers(model);
   const prefixes = prefixesOf(leaves.map((layer) => ({ name: layer.name, className: layer.getClassName() })));
+  const { referenceLayers, shared } = pretrainedParts(model);
   leaves.forEach((layer, owner) => {
     const prefix = prefixes[owner];
     for (const weight of layer.weights as unknown as WeightHolder[]) {
-      const name = uniqueName(`${prefix}/${weight.originalName.split('/').at(-1)}`, taken);
+      const given = `${prefix}/${weight.originalName.split('/').at(-1)}`;
+      const name = shared.has(given)
+        ? given
+        : uniqueName(referenceLayers.has(layer) ? referenceName(given) : given, taken);
       taken.add(name);
       origins.set(weight.val.dataId, { name, owner, trainable: trainable.has(weight) });
     }

@@ -130,7 +130,9 @@ export class Recording implements Recorder {
     const origin = this.origins.get(dataId);
     const type = supported(dtype, 'a constant');
     if (origin !== undefined) {
-      this.ids.set(dataId, this.addWeight(origin, values, shape, type));
+      // A reference model shares frozen weights by name.
+      const same = origin.trainable ? undefined : this.weights.find(({ name }) => name === origin.name);
+      this.ids.set(dataId, same?.read ?? this.addWeight(origin, values, shape, type));
       return;
     }
     if (this.pendingSeed !== undefined && values.length > 0) {

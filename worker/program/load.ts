@@ -59,6 +59,8 @@ const builtins = {
   gpt2: new URL('../builtin/gpt2.ts', import.meta.url),
   vit: new URL('../builtin/vit.ts', import.meta.url),
   'causal-lm': new URL('../builtin/causal-lm.ts', import.meta.url),
+  dpo: new URL('../builtin/dpo.ts', import.meta.url),
+  'text-classification': new URL('../builtin/text-classification.ts', import.meta.url),
   'image-classification': new URL('../builtin/image-classification.ts', import.meta.url),
 };
 

@@ -10,6 +10,8 @@ export interface WeightMapping {
   layout: 'same' | 'transposed' | 'batched';
   /** A `head` may be absent from the pretrained weights, and an `adapter` always is. */
   role: 'backbone' | 'head' | 'adapter';
+  /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
+  isReference?: boolean;
 }
 
 export interface PretrainedSource {
@@ -35,13 +37,6 @@ export interface PretrainedInfo {
 
 /** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
-
-/** Throws if the layers come from several Hugging Face models, whose weight names would collide. */
-export function pretrainedInfoOf(layers: readonly object[]): PretrainedInfo | undefined {
-  const [info, ...others] = new Set(layers.flatMap((layer) => pretrainedLayers.get(layer) ?? []));
-  if (others.length > 0) throw new Error('it contains several Hugging Face models, but only one is supported');
-  return info;
-}
 
 /** The files that an export passes on unchanged. */
 export const copiedFiles = [

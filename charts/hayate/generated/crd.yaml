@@ -257,6 +257,8 @@ versions:
                           - gpt2
                           - vit
                           - causal-lm
+                          - dpo
+                          - text-classification
                           - image-classification
                       module:
                         type: string

@@ -10,7 +10,7 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { dataScope, withScope } from '../scope.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
-import { columnsOf, type DocumentOptions, detectFormat, type TextFormat } from './documents.ts';
+import { columnsOf, detectFormat, type RowFormat, type TextFormat } from './documents.ts';
 import { Encoder, type EncodeSettings, firstLabelOf } from './encode.ts';
 import { type EncodeResult, EncoderPool, encodeRows } from './encoder-pool.ts';
 import type { RowIndex } from './packing.ts';
@@ -36,7 +36,7 @@ export interface CorpusRequest {
   files: readonly DataFile[];
   tokenizer: Tokenizer;
   settings: EncodeSettings;
-  columns: DocumentOptions;
+  columns: RowFormat;
 }
 
 /** Smaller files are tokenized faster than a thread starts. */
@@ -197,10 +197,10 @@ async function tokenize(
       const { rows, result } = pending.shift()!;
       const response = await result;
       if ('problem' in response) throw new ProgramError('badBatch', response.problem);
-      const encoded = response.rows.filter((each, at): each is Uint32Array => {
+      const encoded = response.rows.flatMap((each, at) => {
         rows[at]!.after.forEach(skip);
         if (typeof each === 'string') skip(new SampleError(rows[at]!.file, rows[at]!.position, each));
-        return typeof each !== 'string';
+        return typeof each === 'string' ? [] : each;
       });
       const index = Uint32Array.from(encoded.flatMap((tokens) => [tokens.length, firstLabelOf(tokens)]));
       for (const tokens of encoded) checksum = crc32(tokens, crc32(String(tokens.length), checksum));

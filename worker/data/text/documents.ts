@@ -3,7 +3,8 @@ import { textOf } from '../../program/program-error.ts';
 import { maxRowBytes } from './rows.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
-export type TextFormat = (typeof textFormats)[number];
+/** The last two are not for next-token prediction, and only built-in programs read them. */
+export type TextFormat = (typeof textFormats)[number] | 'preference' | 'classification';
 
 export interface DocumentOptions {
   /** What a row holds. Default: detected from the columns of the first row. */
@@ -14,6 +15,12 @@ export interface DocumentOptions {
   promptColumn?: string;
   /** Whether each line of a `.txt` file is a document, or the whole file. Default: `line`. */
   sampleBy?: 'line' | 'document';
+}
+
+export interface RowFormat extends Omit<DocumentOptions, 'format'> {
+  format?: TextFormat | undefined;
+  /** For `classification`: the column of the class, and the class of each of its values, by label. */
+  labels?: { column: string; values: readonly string[] };
 }
 
 export type Message = Readonly<Record<string, unknown>> & { role: string; content: string };
@@ -29,6 +36,11 @@ export interface Chat {
 
 export type Document = { kind: 'text'; text: string } | { kind: 'completion'; prompt: string; text: string } | Chat;
 
+export type Example =
+  | Document
+  | { kind: 'preference'; chosen: Document; rejected: Document }
+  | { kind: 'classified'; text: string; label: number };
+
 const knownColumns = [
   'messages',
   'conversations',
@@ -42,13 +54,15 @@ const knownColumns = [
   'output',
 ];
 
-export function columnsOf({ format, column, promptColumn }: DocumentOptions): string[] {
+export function columnsOf({ format, column, promptColumn, labels }: RowFormat): string[] {
+  if (format === 'preference') return ['prompt', 'chosen', 'rejected', 'tools', 'chat_template_kwargs'];
+  if (labels !== undefined) return [column ?? 'text', labels.column];
   if (column === undefined && promptColumn === undefined) return format === 'text' ? ['text'] : knownColumns;
   return [column ?? ['completion', 'text'], promptColumn ?? [], 'tools', 'chat_template_kwargs'].flat();
 }
 
 /** Throws if the row has none of the formats. */
-export function detectFormat(row: unknown, { format, column, promptColumn }: DocumentOptions): TextFormat {
+export function detectFormat(row: unknown, { format, column, promptColumn }: RowFormat): TextFormat {
   if (format !== undefined) return format;
   if (promptColumn !== undefined) return 'prompt-completion';
   if (!isRecord(row)) return 'text';
@@ -57,12 +71,13 @@ export function detectFormat(row: unknown, { format, column, promptColumn }: Doc
   if ('prompt' in row && 'completion' in row) return 'prompt-completion';
   if ('instruction' in row && 'output' in row) return 'alpaca';
   if ('text' in row) return 'text';
+  if ('chosen' in row && 'rejected' in row) throw new Error('the row is a preference pair; use the program dpo');
   const expected = 'messages, prompt and completion, instruction and output, or text';
   throw new Error(`the row has the columns ${textOf(Object.keys(row))}, but needs ${expected}`);
 }
 
 /** Throws if the row does not have the format. */
-export function documentOf(row: unknown, format: TextFormat, { column, promptColumn }: DocumentOptions): Document {
+export function exampleOf(row: unknown, format: TextFormat, { column, promptColumn, labels }: RowFormat): Example {
   if (typeof row === 'string' && format === 'text') return { kind: 'text', text: checked(row) };
   if (!isRecord(row)) throw new Error(`the format ${format} needs a row with columns, not ${textOf(row)}`);
   const text = (name: string) => {
@@ -85,7 +100,44 @@ export function documentOf(row: unknown, format: TextFormat, { column, promptCol
       if (Array.isArray(row[prompt])) return chatOf(row, messagesOf(row, prompt), messagesOf(row, completion));
       return { kind: 'completion', prompt: text(prompt), text: text(completion) };
     }
+    case 'preference':
+      return preferenceOf(row, text);
+    case 'classification': {
+      const value = row[labels!.column];
+      const label = labels!.values.indexOf(String(value));
+      if (label < 0) throw new Error(`column ${labels!.column} is ${textOf(value)}, and not ${textOf(labels!.values)}`);
+      return { kind: 'classified', text: text(column ?? 'text'), label };
+    }
   }
+}
+
+/** As in TRL, a row without a prompt of the answers' type has it as their common beginning. */
+function preferenceOf(row: Readonly<Record<string, unknown>>, text: (column: string) => string): Example {
+  if (JSON.stringify(row['chosen']) === JSON.stringify(row['rejected']))
+    throw new Error(`the row needs different values in the columns chosen and rejected, but is ${textOf(row)}`);
+  const pair = (of: (column: string) => Document) =>
+    ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
+  if (Array.isArray(row['chosen'])) {
+    if (Array.isArray(row['prompt']))
+      return pair((name) => chatOf(row, messagesOf(row, 'prompt'), messagesOf(row, name)));
+    const [chosen, rejected] = ['chosen', 'rejected'].map((name) =>
+      messagesOf(row, name).map((each) => JSON.stringify(each)),
+    );
+    const end = commonLength(chosen!, rejected!);
+    if (end === 0)
+      throw new Error('the row has no prompt: it is not a list of messages, and the answers do not begin with it');
+    return pair((name) => chatOf(row, messagesOf(row, name).slice(0, end), messagesOf(row, name).slice(end)));
+  }
+  if ('prompt' in row) return pair((name) => ({ kind: 'completion', prompt: text('prompt'), text: text(name) }));
+  const common = text('chosen').slice(0, commonLength(text('chosen').split(''), text('rejected').split('')));
+  const prompt = common.replace(/[ \ud800-\udbff]$/, '');
+  return pair((name) => ({ kind: 'completion', prompt, text: text(name).slice(prompt.length) }));
+}
+
+/** How many elements of `prefix` equal those of `whole` from `offset` on. */
+export function commonLength<T>(prefix: readonly T[], whole: readonly T[], offset = 0): number {
+  const differing = prefix.findIndex((each, at) => each !== whole[offset + at]);
+  return differing < 0 ? prefix.length : differing;
 }
 
 const roles = ['system', 'developer', 'user', 'assistant', 'tool'];

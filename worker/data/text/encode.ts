@@ -1,7 +1,7 @@
 import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { ChatTemplate, type Span } from './chat-template.ts';
-import { type Chat, checked, type Document } from './documents.ts';
+import { type Chat, checked, commonLength, type Document, type Example } from './documents.ts';
 import { sourceOf } from './tokenizer.ts';
 
 /** Set in a token id if predicting the token counts toward the loss. */
@@ -38,6 +38,19 @@ export class Encoder {
     const tokens = document.kind === 'chat' ? this.#chat(document) : this.#completion(document.prompt, document.text);
     if (firstLabelOf(tokens) === 0) throw new Error('the row has no trainable tokens');
     return tokens;
+  }
+
+  /**
+   * The rows of a corpus for one example: two for a preference pair, whose labels start at the same token. The label of
+   * a classified text follows its tokens.
+   */
+  encodeExample(example: Example): Uint32Array[] {
+    if (example.kind === 'classified')
+      return [Uint32Array.from([...this.#tokenizer.encode(example.text), example.label + labelBit])];
+    if (example.kind !== 'preference') return [this.encode(example)];
+    const pair = [this.encode(example.chosen), this.encode(example.rejected)];
+    const first = Math.min(...pair.map(firstLabelOf));
+    return pair.map((tokens) => tokens.map((token, at) => (at < first ? token : token | labelBit)));
   }
 
   /** A token may span the boundary, so the texts are tokenized together. Labels start where the prompt's ids end. */
@@ -92,11 +105,6 @@ function labelled(ids: readonly number[], spans: readonly Span[]): Uint32Array {
   const tokens = Uint32Array.from(ids);
   for (const [start, end] of spans) for (let at = start; at < Math.min(end, ids.length); at++) tokens[at]! |= labelBit;
   return tokens;
-}
-
-function commonLength(prefix: readonly number[], ids: readonly number[], offset = 0): number {
-  const differing = prefix.findIndex((id, at) => id !== ids[offset + at]);
-  return differing < 0 ? prefix.length : differing;
 }
 
 /**

@@ -1,24 +1,24 @@
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import { ProgramError } from '../../program/program-error.ts';
-import { type DocumentOptions, documentOf, type TextFormat } from './documents.ts';
+import { exampleOf, type RowFormat, type TextFormat } from './documents.ts';
 import type { Encoder, EncodeSettings } from './encode.ts';
 import type { TokenizerSource } from './tokenizer.ts';
 
 export interface EncodeRequest {
   rows: readonly unknown[];
   format: TextFormat;
-  columns: DocumentOptions;
+  columns: RowFormat;
 }
 
-/** For each row, its tokens or what is wrong with it. `problem` applies to all rows. */
-export type EncodeResult = { rows: (Uint32Array | string)[] } | { problem: string };
+/** For each row, its token sequences or what is wrong with it. `problem` applies to all rows. */
+export type EncodeResult = { rows: (Uint32Array[] | string)[] } | { problem: string };
 
 export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRequest): EncodeResult {
-  const results: (Uint32Array | string)[] = [];
+  const results: (Uint32Array[] | string)[] = [];
   for (const row of rows) {
     try {
-      results.push(encoder.encode(documentOf(row, format, columns)));
+      results.push(encoder.encodeExample(exampleOf(row, format, columns)));
     } catch (error) {
       if (error instanceof ProgramError) return { problem: error.message };
       results.push((error as Error).message);

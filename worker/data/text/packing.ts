@@ -66,6 +66,42 @@ export function planPacking(rows: RowIndex, request: PackingRequest): PackingPla
   return plan;
 }
 
+/**
+ * Like {@link planPacking} for preference pairs, which are rows 2i and 2i + 1. A sample holds one pair, and `includes`
+ * and the counts refer to pairs. If a pair is too long, its longer row is cut first.
+ */
+export function planPairs(
+  { ends, firstLabels }: RowIndex,
+  { sequenceLength, includes }: Pick<PackingRequest, 'sequenceLength' | 'includes'>,
+): PackingPlan {
+  const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
+  const starts = new Float64Array(shared(ends.length, 8));
+  const lengths = new Uint32Array(shared(ends.length, 4));
+  let pieces = 0;
+  for (let row = 0; row < ends.length; row += 2) {
+    if (!includes(row / 2)) continue;
+    const [first, second] = [ends[row - 1] ?? 0, ends[row]!];
+    const whole = [second - first - 1, ends[row + 1]! - second - 1] as const;
+    const used = whole.map((length, at) =>
+      Math.min(length, Math.max(Math.floor(sequenceLength / 2), sequenceLength - whole[1 - at]!)),
+    );
+    const positions = used[0]! + used[1]!;
+    counts.longest = Math.max(counts.longest, whole[0] + whole[1]);
+    if (used.some((length, at) => firstLabels[row + at]! > length)) {
+      counts.dropped++;
+      continue;
+    }
+    counts[positions < whole[0] + whole[1] ? 'cut' : 'kept']++;
+    counts.positions += positions;
+    starts.set([first, second], pieces);
+    lengths.set(used, pieces);
+    pieces += 2;
+  }
+  const sampleEnds = new Uint32Array(shared(pieces / 2, 4));
+  for (let sample = 0; sample < sampleEnds.length; sample++) sampleEnds[sample] = 2 * sample + 2;
+  return { ...counts, starts, lengths, sampleEnds };
+}
+
 function forEachPiece(
   { ends, firstLabels }: RowIndex,
   { sequenceLength, splitsRows, includes }: PackingRequest,

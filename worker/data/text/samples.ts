@@ -1,10 +1,11 @@
 import { formatInteger, formatPercent } from '../../format.ts';
+import type { IndexedDataset } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
-import { type PackingPlan, planPacking, type RowCounts } from './packing.ts';
+import { type PackingPlan, planPacking, planPairs, type RowCounts } from './packing.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
 
 export interface SampleOptions {
@@ -25,7 +26,10 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
   return { numSamples: starts.length, getItem };
 }
 
-/** Samples of as many whole rows as fit. Positions restart at 0 with each row, and are 0 for padding. */
+/**
+ * Samples of as many whole rows as fit, or of one preference pair with the chosen row first. Positions restart at 0
+ * with each row, and are 0 for padding.
+ */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
   const { starts, lengths, sampleEnds } = plan(corpus, options, true);
   const getItem = async (index: number) => {
@@ -58,6 +62,37 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
   return { numSamples, getItem: async (index) => sequenceOf(tokensOf(index), options) };
 }
 
+/**
+ * Samples of one text and its class, with the inputs of BERT. As in transformers, a text that is cut keeps the special
+ * tokens at its end.
+ */
+export function classifiedSamples(corpus: Corpus, options: SampleOptions): IndexedDataset {
+  const { tokenizer, sequenceLength, padId, includes = () => true } = options;
+  const { ends } = corpus;
+  const lengthOf = (row: number) => ends[row]! - (ends[row - 1] ?? 0) - 1;
+  const rows = Uint32Array.from(ends.keys().filter(includes));
+  const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
+  for (const row of rows) {
+    counts[lengthOf(row) > sequenceLength ? 'cut' : 'kept']++;
+    counts.longest = Math.max(counts.longest, lengthOf(row));
+    counts.positions += Math.min(lengthOf(row), sequenceLength);
+  }
+  const tokensOf = (row: number) => readTokens(corpus, ends[row - 1] ?? 0, ends[row]!);
+  report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1));
+  const suffixLength = Math.max(0, tokenizer.encode('').length - 1);
+  const getItem = (index: number) => {
+    const tokens = tokensOf(rows[index]!);
+    const length = Math.min(tokens.length - 1, sequenceLength);
+    const ids = new Int32Array(sequenceLength).fill(padId);
+    ids.set(tokens.subarray(0, length));
+    ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
+    const mask = new Int32Array(sequenceLength).fill(1, 0, length);
+    const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
+    return { x, y: Int32Array.of(idOf(tokens.at(-1)!)) };
+  };
+  return { numSamples: rows.length, getItem };
+}
+
 const idOf = (token: number) => token % labelBit;
 const labelOf = (token: number) => (token >= labelBit ? token - labelBit : ignoreIndex);
 
@@ -73,7 +108,12 @@ function plan(corpus: Corpus, options: SampleOptions, isPacked: boolean): Packin
   const { name, sequenceLength, includes = () => true } = options;
   const key = JSON.stringify(['packing', corpus.checksum, corpus.format, name, sequenceLength, isPacked]);
   const planned = sharedAcrossThreads(key, () =>
-    planPacking(corpus, { sequenceLength, isPacked, splitsRows: corpus.format === 'text', includes }),
+    (corpus.format === 'preference' ? planPairs : planPacking)(corpus, {
+      sequenceLength,
+      isPacked,
+      splitsRows: corpus.format === 'text',
+      includes,
+    }),
   );
   const { starts, lengths, sampleEnds } = planned;
   report(corpus, options, planned, sampleEnds.length, () =>

@@ -5,7 +5,7 @@ import { rejectUnknownKeys } from '../samples.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, type FileOptions, openFiles, optionsFor } from '../shards/files.ts';
 import { type Corpus, loadCorpus } from './corpus.ts';
-import { type DocumentOptions, textFormats } from './documents.ts';
+import { type DocumentOptions, type RowFormat, textFormats } from './documents.ts';
 import { textExtensions } from './rows.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
 import { checkSequenceLength, type PackedDataset, type SequenceDataset } from './sequence.ts';
@@ -61,7 +61,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   if (!isLocation(options?.tokenizer) && typeof options?.tokenizer?.encode !== 'function')
     throw new ProgramError('badBatch', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
   rejectUnknownKeys('the second argument of textDataset', options, optionNames);
-  const { sequenceLength, packing: givenPacking, padToken, ...corpusOptions } = options;
+  const { sequenceLength, packing: givenPacking, padToken, ...corpusOptions }: TextDatasetOptions = options;
   checkSequenceLength(sequenceLength);
   checkChoice('packing', givenPacking, [true, false, 'best-fit']);
   checkChoice('sampleBy', options.sampleBy, ['line', 'document']);
@@ -85,7 +85,7 @@ const isLocation = (value: unknown) => typeof value === 'string' || value instan
 /** Tokenizes files once per rank, at most. `name` stands for them in messages. */
 export async function openCorpus(
   dataFiles: DataFiles,
-  options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'padToken'>,
+  options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'padToken' | 'format'> & RowFormat,
 ): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string }> {
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
   const files = openFiles(dataFiles, textExtensions, options);

@@ -48,7 +48,7 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel, options: Sa
   const { weights, config, adapterConfig, files } = layers.pretrained as PretrainedInfo;
   const isAdapter = adapterConfig !== undefined;
   const stateDict = weights
-    .filter(({ role }) => !isAdapter || role !== 'backbone')
+    .filter(({ role, isReference }) => !isReference && (!isAdapter || role !== 'backbone'))
     .flatMap((mapping) => toStateDict(mapping, tensors.get(mapping.name) as ModelTensor))
     .map((tensor) => (isAdapter ? { ...tensor, name: `base_model.model.${tensor.name}` } : tensor));
   const json = (name: string, value: object) => ({

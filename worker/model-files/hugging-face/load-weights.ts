@@ -37,7 +37,9 @@ export function checkDeclaredSize(
   { source, weights, weightsBytes = Infinity }: PretrainedInfo,
   layout: StateLayout,
 ): void {
-  const backbone = new Set(weights.filter(({ role }) => role === 'backbone').map(({ name }) => name));
+  const backbone = new Set(
+    weights.filter(({ role, isReference }) => role === 'backbone' && !isReference).map(({ name }) => name),
+  );
   const stored = allTensors(layout).filter(({ name }) => backbone.has(name));
   const parameters = stored.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
   if (source === undefined || parameters <= Math.max(weightsBytes, minCheckedParameters)) return;

@@ -1,0 +1,81 @@
+import { z } from 'zod';
+import { packedSamples } from '../data/text/samples.ts';
+import { ignoreIndex, type PackedDataset } from '../data/text/sequence.ts';
+import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
+import { defineTraining, type IndexedDataset } from '../program/define.ts';
+import { optimizer } from './fine-tuning.ts';
+import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
+
+const schema = textParameters.extend({
+  chatTemplate: z.string().optional(),
+  beta: z.number().positive().default(0.1),
+});
+type Parameters = z.output<typeof schema>;
+
+/** `weights` is β for the tokens of the chosen answer, −β for those of the rejected one, and else 0. */
+type Targets = Record<'labels' | 'weights', Tensor>;
+type Logits = [reference: Tensor, policy: Tensor];
+
+const data = textData<Parameters>({
+  corpusOptions: async (parameters) => ({
+    tokenizer: await openChatTokenizer(parameters),
+    format: 'preference',
+    assistantOnlyLoss: false,
+  }),
+  samples: (corpus, options, { beta }) => withWeights(packedSamples(corpus, options), beta),
+});
+
+/** Direct preference optimization (Rafailov et al., 2023) with the sigmoid loss, like TRL's `DPOTrainer`. */
+export default defineTraining<Parameters, Targets, Logits>({
+  parameters: schema,
+  model: async (tf, parameters) => {
+    const { build } = await openLanguageModel(parameters);
+    const { lora, attentionDropout } = parameters;
+    const options = { sequenceLength: await data.sequenceLength(parameters), packed: true, attentionDropout };
+    const [reference, policy] = [build(tf, options), build(tf, { ...options, lora })];
+    [reference.name, policy.name, reference.trainable] = ['reference', 'policy', false];
+    const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
+    const outputs = [reference, policy].map((model) => withoutDropout(model).apply(inputs));
+    return tf.model({ inputs, outputs: outputs as typeof inputs });
+  },
+  loss: (tf, y, logits) => tf.mean(tf.softplus(tf.neg(rewardMargins(tf, y, logits)))),
+  optimizer: (parameters) =>
+    optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
+  data: data.training,
+  validation: {
+    data: data.validation,
+    metrics: [
+      {
+        rewardAccuracy: (tf, y, logits) => tf.mean(tf.cast(tf.greater(rewardMargins(tf, y, logits), 0), 'float32')),
+        rewardMargin: (tf, y, logits) => tf.mean(rewardMargins(tf, y, logits)),
+      },
+    ],
+    onStart: true,
+    everyEpochs: 1,
+  },
+});
+
+/** For each pair, the implicit reward β log(π / π_ref) of the chosen answer minus that of the rejected one. */
+function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Tensor {
+  const isLabel = tf.cast(tf.oneHot(labels, logits[0].shape.at(-1)!), 'float32');
+  const [reference, policy] = logits.map((each) => tf.sum(tf.mul(isLabel, tf.logSoftmax(each)), -1));
+  return tf.sum(tf.mul(weights, tf.sub(policy!, reference!)), -1);
+}
+
+/** Dropout would make the two models differ even when their weights are equal. */
+function withoutDropout(model: LayersModel): LayersModel {
+  for (const layer of model.layers) if (layer.getClassName() === 'Dropout') Object.assign(layer, { rate: 0 });
+  return model;
+}
+
+function withWeights({ numSamples, getItem }: PackedDataset, beta: number): IndexedDataset {
+  return {
+    numSamples,
+    async getItem(index) {
+      const { x, y } = await getItem(index);
+      const rejectedStart = x.position_ids.indexOf(0, 1);
+      const weights = Float32Array.from(y, (id, at) => (id === ignoreIndex ? 0 : at < rejectedStart ? beta : -beta));
+      return { x, y: { labels: y.map((id) => Math.max(id, 0)), weights } };
+    },
+  };
+}

@@ -1,0 +1,152 @@
+import assert from 'node:assert/strict';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { allTensors } from '../checkpoint/state-buffer.ts';
+import { createScope, withScope } from '../data/scope.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { fromPretrained } from '../model-files/hugging-face/from-pretrained.ts';
+import { fixture, readSafetensors, start } from '../model-files/hugging-face/testing/fine-tune.ts';
+import { trainedModel, writeModel } from '../model-files/write-model.ts';
+import type { IndexedDataset, TrainingProgram } from '../program/define.ts';
+import { type BuiltinName, loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
+
+interface Case {
+  rows: object[];
+  losses: number[];
+}
+
+/** From methods_reference.py. */
+const reference: { template: string; learningRate: number; dpo: Record<string, Case>; classification: Case } =
+  JSON.parse(readFileSync(fixture('methods.json'), 'utf8'));
+
+describe('fine-tuning methods', function () {
+  this.timeout(300_000);
+  let folder: string;
+  beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-methods-'))));
+  afterEach(() => rmSync(folder, { recursive: true }));
+
+  async function open(name: BuiltinName, model: string, rows: object[], more: object = {}) {
+    const [base, data, chatTemplate] = ['base', 'a.jsonl', 'a.jinja'].map((file) => join(folder, file));
+    cpSync(fixture(model), base!, { recursive: true });
+    cpSync(fixture('llama3/tokenizer.json'), join(base!, 'tokenizer.json'));
+    writeFileSync(data!, rows.map((row) => JSON.stringify(row)).join('\n'));
+    writeFileSync(chatTemplate!, reference.template);
+    const common = { model: base, data, validationData: data, learningRate: reference.learningRate };
+    const program = await loadBuiltin(name);
+    const parameters = parseParameters(program, { ...common, ...(name === 'dpo' && { chatTemplate }), ...more });
+    const dataset = async () => (await program.data({ parameters } as never)) as IndexedDataset;
+    const train = async (engine: 'wasm' | 'xla' = 'wasm') => {
+      const { training, state } = await start(program, await openTestEngine(engine), parameters);
+      const result = await trainSingleRank(training, { state, steps: 4 });
+      return { training, state, result, losses: postedOf(result, 'step').map(({ loss }) => loss!) };
+    };
+    return { dataset, train };
+  }
+
+  const assertClose = (actual: number[], expected: number[]) =>
+    assert.ok(
+      expected.every((each, at) => Math.abs(actual[at]! - each) < 1e-4),
+      `${actual.join()} instead of ${expected.join()}`,
+    );
+
+  describe('dpo', () => {
+    const { rows: pairs } = reference.dpo['texts']!;
+
+    for (const [name, { rows, losses }] of Object.entries(reference.dpo))
+      it(`has TRL's losses on ${name}`, async () => {
+        assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train()).losses, losses);
+      });
+
+    it("has TRL's losses on XLA @native", async () => {
+      const { rows, losses } = reference.dpo['chats']!;
+      assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train('xla')).losses, losses);
+    });
+
+    for (const lora of [undefined, { targetModules: 'all-linear' }])
+      it(`starts at ln 2 despite dropout, and exports only the policy ${lora ? 'with' : 'without'} LoRA`, async () => {
+        const { training, state, result, losses } = await (await open('dpo', 'gpt2', pairs, { lora })).train();
+        assertClose(losses, [Math.LN2]);
+        assert.equal(result.measured.at(-1)?.metrics['rewardAccuracy'], 1);
+        const names = allTensors(state).map(({ name }) => name);
+        assert.equal(new Set(names).size, names.length);
+        assert.equal(names.filter((name) => name.endsWith('wte/embeddings')).length, lora ? 1 : 2);
+
+        const model = trainedModel(training.model, { ...state, ...result.finished.state });
+        await writeModel(join(folder, 'out'), model, ['huggingface'], defaultStorage);
+        const saved = await readSafetensors(join(folder, 'out', `${lora ? 'adapter_' : ''}model.safetensors`));
+        const base = await readSafetensors(fixture('gpt2/model.safetensors'));
+        if (lora) return assert.ok(Object.keys(saved).every((key) => key.includes('.lora_')));
+        assert.deepEqual(Object.keys(saved).sort(), Object.keys(base).sort());
+        assert.notDeepEqual(saved['transformer.wte.weight'], base['transformer.wte.weight']);
+      });
+
+    it('cuts the longer answer first, and counts the pairs that it cuts or drops', async () => {
+      const rows = [
+        { prompt: 'a', chosen: 'b', rejected: 'cccccccccc' },
+        { prompt: 'aaaaaaa', chosen: 'b', rejected: 'c' },
+      ];
+      const scope = createScope();
+      const dataset = await withScope(scope, (await open('dpo', 'llama3', rows, { sequenceLength: 8 })).dataset);
+      assert.deepEqual((await dataset.getItem(0, Math.random)).y, {
+        labels: Int32Array.of(3, 0, 4, 4, 4, 4, 4, 4),
+        weights: Float32Array.of(0.1, 0.1, -0.1, -0.1, -0.1, -0.1, -0.1, -0.1),
+      });
+      assert.match(
+        String([...scope.summaries.values()][0]?.message),
+        /2 rows \(preference\): 0 kept, 1 cut, 1 dropped/,
+      );
+    });
+
+    it('names a row whose answers are equal', async () => {
+      const { dataset } = await open('dpo', 'llama3', [...pairs, { prompt: 'a', chosen: 'b', rejected: 'b' }]);
+      await assert.rejects(dataset, /line 3.*different values in the columns chosen and rejected/);
+    });
+
+    it("refuses a program's second model unless it is a frozen copy", async () => {
+      const [llama, gpt2] = [await fromPretrained(fixture('llama')), await fromPretrained(fixture('gpt2'))];
+      for (const [second, trainable] of [
+        [llama, true],
+        [gpt2, false],
+      ] as const) {
+        const program: TrainingProgram = {
+          model: (tf) => {
+            const models = [llama, second].map(({ build }) => build(tf, { sequenceLength: 4 }));
+            models[1]!.trainable = trainable;
+            const inputs = tf.input({ shape: [4], dtype: 'int32' });
+            return tf.model({ inputs, outputs: models.map((model) => model.apply(inputs) as typeof inputs) });
+          },
+          loss: 'sparseSoftmaxCrossEntropy',
+          optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+          data: () => [{ x: new Int32Array(8) }],
+        };
+        await assert.rejects(start(program, await openTestEngine('wasm')), /same fromPretrained, and have trainable/);
+      }
+    });
+  });
+
+  describe('text-classification', () => {
+    it('has the losses of transformers, with labels that index its classes', async () => {
+      const { rows, losses } = reference.classification;
+      const more = { classes: ['bad', 'fair', 'good'], config: { hidden_dropout_prob: 0 } };
+      assertClose((await (await open('text-classification', 'bert-classifier', rows, more)).train()).losses, losses);
+    });
+
+    it('takes its classes from the data, in numeric order', async () => {
+      const rows = [10, 9, 10].map((stars) => ({ review: 'a film', stars }));
+      const more = { textColumn: 'review', labelColumn: 'stars', lora: {} };
+      const { training } = await (await open('text-classification', 'bert', rows, more)).train();
+      assert.deepEqual(training.model.pretrained?.config['id2label'], { 0: '9', 1: '10' });
+    });
+
+    it('names a row of another class, and a column without classes', async () => {
+      const rows = ['x', 'y', 'z'].map((label) => ({ text: 'a', label }));
+      const dataset = async (more: object) => await (await open('text-classification', 'bert', rows, more)).dataset();
+      await assert.rejects(dataset({ classes: ['x', 'y'] }), /line 3.*column label is .z., and not/);
+      await assert.rejects(dataset({ labelColumn: 'class' }), /column class .* has 0 distinct values; set labelColumn/);
+    });
+  });
+});

@@ -1,0 +1,53 @@
+import type { LayersModel } from '../engine/tf.ts';
+import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
+import { type Layer, leafLayers } from './layers.ts';
+
+/** The Hugging Face models within a model: one that is trained, and perhaps a frozen copy of it, as DPO needs. */
+export interface PretrainedParts {
+  /** Also maps the reference model's own weights. Undefined without a Hugging Face model. */
+  info: PretrainedInfo | undefined;
+  referenceLayers: ReadonlySet<Layer>;
+  /** Names of the weights that both models freeze. They exist once, so with LoRA the reference takes no memory. */
+  shared: ReadonlySet<string>;
+}
+
+/** The checkpoint name of a weight that the reference model does not share. */
+export const referenceName = (name: string) => `reference/${name}`;
+
+/** Throws if the model contains Hugging Face models in any other combination. */
+export function pretrainedParts(model: LayersModel): PretrainedParts {
+  const trainable = new Set(model.trainableWeights);
+  const isTrained = (layer: Layer) => layer.weights.some((weight) => trainable.has(weight));
+  const layersOf = Map.groupBy(leafLayers(model), (layer) => pretrainedLayers.get(layer));
+  const infos = [...layersOf.keys()].filter((info) => info !== undefined);
+  if (infos.length < 2) return { info: infos[0], referenceLayers: new Set(), shared: new Set() };
+
+  const reference = infos.find((info) => !layersOf.get(info)!.some(isTrained));
+  const policy = infos.find((info) => info !== reference)!;
+  if (infos.length > 2 || reference?.source === undefined || !isSame(reference.source, policy.source)) {
+    const supported = 'a second one must come from the same fromPretrained, and have trainable = false';
+    throw new Error(`it contains several Hugging Face models; ${supported}`);
+  }
+  // Moving averages change without being trainable.
+  const frozen = new Set(
+    layersOf
+      .get(policy)!
+      .flatMap(({ name, weights }) =>
+        weights
+          .filter((weight) => !trainable.has(weight) && !weight.originalName.includes('/moving_'))
+          .map(({ originalName }) => `${name}/${originalName.split('/').at(-1)}`),
+      ),
+  );
+  const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
+  const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
+  const own = reference.weights
+    .filter((mapping) => !isShared(mapping))
+    .map((mapping): WeightMapping => ({ ...mapping, name: referenceName(mapping.name), isReference: true }));
+  return {
+    info: { ...policy, weights: [...policy.weights, ...own] },
+    referenceLayers: new Set(layersOf.get(reference)),
+    shared: new Set(reference.weights.filter(isShared).map(({ name }) => name)),
+  };
+}
+
+const isSame = (a: unknown, b: unknown) => JSON.stringify(a) === JSON.stringify(b);
