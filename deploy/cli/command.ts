@@ -177,10 +177,15 @@ function defineCommands(program: Command) {
       .addArgument(source)
       .option('--format <name>', 'write only the model, as tfjs, safetensors or huggingface', modelFormat)
       .addOption(
-        new Option('--dtype <name>', 'type of the weights (default: float32)').choices([
-          'float32',
-          'bfloat16',
-        ] as const),
+        new Option('--merge', 'write a whole Hugging Face model for serving, with its LoRA adapter merged').conflicts(
+          'format',
+        ),
+      )
+      .addOption(
+        new Option(
+          '--dtype <name>',
+          "type of the weights (default: float32, or with --merge the base model's)",
+        ).choices(['float32', 'bfloat16', 'float16'] as const),
       )
       .option('--output <dir>', 'parent of the exported directory', string, '.')
       .option('--overwrite', 'replace the files of an earlier export', false)

@@ -30,9 +30,9 @@ export function referenceOptimizer(
     const { weightDecay = decay } = settings;
     const rateOf = (name: string) => {
       if (typeof weightDecay === 'number') return weightDecay;
-      return (weightDecay.except ?? []).some((pattern) => name.includes(pattern.replaceAll('*', '')))
-        ? 0
-        : weightDecay.rate;
+      const { except = [] } = weightDecay;
+      if (except === 'vectors') throw new Error('the reference takes only names in weightDecay.except');
+      return except.some((pattern) => name.includes(pattern.replaceAll('*', ''))) ? 0 : weightDecay.rate;
     };
     const common = norm(all.map(({ gradient }) => gradient));
     const gradients = all.map(({ name, variable, gradient }) => {

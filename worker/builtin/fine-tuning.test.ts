@@ -121,7 +121,10 @@ describe('the built-in fine-tuning programs', function () {
   });
 
   it('refuse a model for another task', async () => {
-    await assert.rejects(train('causal-lm', { model: fixture('bert'), ...text }), /gpt2 or llama, not bert/);
+    await assert.rejects(
+      train('causal-lm', { model: fixture('bert'), ...text }),
+      /llama, mistral, qwen2, qwen3, not bert/,
+    );
     await assert.rejects(train('image-classification', { model: fixture('gpt2'), ...images }), /resnet, not gpt2/);
   });
 

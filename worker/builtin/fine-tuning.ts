@@ -14,25 +14,35 @@ export const fineTuningParameters = z.object({
   lora: loraConfig.optional(),
   attentionDropout: probability.default(0),
   learningRate: z.number().positive().optional(),
-  warmupSteps: z.int().min(0).default(0),
+  lrSchedulerType: z.enum(['linear', 'cosine', 'constant']).default('linear'),
+  warmupSteps: z.int().min(0).optional(),
+  warmupRatio: z.number().min(0).max(1).optional(),
+  weightDecay: z.number().min(0).default(0),
   gradientAccumulationSteps: z.int().min(1).default(1),
 });
 type Parameters = z.output<typeof fineTuningParameters>;
 
-export const openModel = ({ model, revision, config }: Parameters) => fromPretrained(model, { revision, config });
+export const openModel = ({
+  model,
+  revision,
+  config,
+  chatTemplate,
+}: Parameters & { chatTemplate?: string | undefined }) => fromPretrained(model, { revision, config, chatTemplate });
 
 /** The defaults of the transformers Trainer. LoRA needs about ten times its learning rate. */
-export function optimizer({
-  lora,
-  learningRate,
-  warmupSteps,
-  gradientAccumulationSteps,
-}: Parameters): OptimizerOptions {
+export function optimizer(parameters: Parameters): OptimizerOptions {
+  const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay, gradientAccumulationSteps } =
+    parameters;
   return {
     kind: 'adamw',
-    learningRate: { peak: learningRate ?? (lora ? 5e-4 : 5e-5), warmupSteps, decay: 'linear' },
+    learningRate: {
+      peak: learningRate ?? (lora ? 5e-4 : 5e-5),
+      ...(warmupSteps !== undefined && { warmupSteps }),
+      ...(warmupRatio !== undefined && { warmupRatio }),
+      ...(lrSchedulerType !== 'constant' && { decay: lrSchedulerType }),
+    },
     epsilon: 1e-8,
-    weightDecay: 0,
+    weightDecay: { rate: weightDecay, except: 'vectors' },
     clip: { globalNorm: 1 },
     gradientAccumulationSteps,
   };

@@ -1,6 +1,8 @@
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
+import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
 import { fineTuningParameters, openModel, openSplit, optimizer } from './fine-tuning.ts';
@@ -15,7 +17,8 @@ type Parameters = z.output<typeof schema>;
 export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
-    const { data, classes: labels = subdirectories(data), lora, attentionDropout } = parameters;
+    const { lora, attentionDropout } = parameters;
+    const labels = (await classesOf(parameters)) ?? subdirectories(parameters.data);
     return (await openImageModel(parameters)).build(tf, { labels, lora, attentionDropout });
   },
   loss: 'sparseSoftmaxCrossEntropy',
@@ -36,8 +39,16 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
+/** If the folder has the classes of the pretrained head, they keep their labels, so that the head is kept too. */
+async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
+  if (parameters.classes !== undefined) return parameters.classes;
+  const known = pretrainedLabels((await openImageModel(parameters)).config);
+  return isDeepStrictEqual(known?.toSorted(), subdirectories(parameters.data).toSorted()) ? known : undefined;
+}
+
 async function dataset(split: 'training' | 'validation', parameters: Parameters) {
-  const { classes, augment } = parameters;
+  const { augment } = parameters;
+  const classes = await classesOf(parameters);
   const transforms = (await openImageModel(parameters)).imageTransforms({ augment: augment && split === 'training' });
   return await openSplit(split, parameters, (folder) =>
     imageFolder(folder, { transforms, ...(classes && { classes }) }),

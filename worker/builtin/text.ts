@@ -2,8 +2,7 @@ import { z } from 'zod';
 import type { Corpus } from '../data/text/corpus.ts';
 import type { SampleOptions } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
-import { modelError } from '../model-files/hugging-face/config.ts';
-import { loadChatTemplate } from '../model-files/hugging-face/tokenizer-files.ts';
+import { causalModelTypes, modelError } from '../model-files/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { fineTuningParameters, openModel, validationStride } from './fine-tuning.ts';
@@ -14,15 +13,11 @@ type Parameters = z.output<typeof textParameters>;
 export async function openLanguageModel(parameters: Parameters) {
   const pretrained = await openModel(parameters);
   const type = String(pretrained.config['model_type']);
-  if (type === 'gpt2' || type === 'llama') return pretrained;
-  throw modelError(parameters.model, `causal-lm needs a model of type gpt2 or llama, not ${type}`);
+  if (causalModelTypes.includes(type)) return pretrained;
+  throw modelError(parameters.model, `the program needs a model of type ${causalModelTypes.join(', ')}, not ${type}`);
 }
 
-export async function openChatTokenizer(parameters: Parameters & { chatTemplate?: string | undefined }) {
-  const { tokenizer } = await openLanguageModel(parameters);
-  const { chatTemplate } = parameters;
-  return chatTemplate === undefined ? tokenizer : { ...tokenizer, chatTemplate: await loadChatTemplate(chatTemplate) };
-}
+export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;
 
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;

@@ -127,12 +127,12 @@ export function encodeCheckpoint(
 export function safetensorsHeader(
   tensors: readonly TensorSpec[],
   metadata: Readonly<Record<string, string>>,
-  dtype: 'F32' | 'BF16' = 'F32',
+  dtype: 'F32' | 'BF16' | 'F16' = 'F32',
 ): Buffer<ArrayBuffer> {
   let end = 0;
   const entries = tensors.map((tensor) => {
     const start = end;
-    end += totalBytes([tensor]) / (dtype === 'BF16' ? 2 : 1);
+    end += totalBytes([tensor]) / (dtype === 'F32' ? 1 : 2);
     return `,${JSON.stringify(tensor.name)}:${JSON.stringify({ dtype, shape: tensor.shape, data_offsets: [start, end] })}`;
   });
   const json = Buffer.from(`{"__metadata__":${JSON.stringify(metadata)}${entries.join('')}}`);

@@ -97,6 +97,8 @@ export const identitySchema = z.object({
     totalUpdates: z.int(),
     /** The end of the warmup, if the learning rate then decays until the job's last update. */
     decayStart: z.number().optional(),
+    /** If set, `decayStart` is this share of `totalUpdates`. */
+    warmupRatio: z.number().optional(),
   }),
 });
 export type JobIdentity = z.output<typeof identitySchema>;
@@ -229,5 +231,8 @@ function continueDecay(
   if (updates <= was.decayStart) return { shift: 0, changes: [] };
   const start = was.decayStart + decayShift;
   const decayed = (updates - start) / (was.totalUpdates - start);
-  return { shift: (updates - decayed * is.totalUpdates) / (1 - decayed) - was.decayStart, changes: [] };
+  return {
+    shift: (updates - decayed * is.totalUpdates) / (1 - decayed) - (is.decayStart ?? was.decayStart),
+    changes: [],
+  };
 }

@@ -34,7 +34,7 @@ export async function exportModel(
   await writeModel(
     directory,
     model,
-    format === undefined ? [...defaultFormats(model), 'page'] : [format],
+    format === undefined ? [...(options?.merge ? ['huggingface' as const] : defaultFormats(model)), 'page'] : [format],
     defaultStorage,
     options,
   );

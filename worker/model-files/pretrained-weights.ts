@@ -35,7 +35,7 @@ export async function matchPretrainedWeights(
 ): Promise<WeightMatch> {
   if (pretrained?.source?.name !== source)
     return matchWeights(layout, weights, await loadPretrainedWeights(source, context));
-  return matchStateDict(source, layout, pretrained.weights, await openStateDict(pretrained.source, onProgress));
+  return await matchStateDict(source, layout, pretrained, await openStateDict(pretrained.source, onProgress));
 }
 
 /** Opens the weights of an `initialWeights` source. Throws ProgramError if that fails. */

@@ -2,12 +2,17 @@ import { safetensorsHeader } from '../checkpoint/format.ts';
 import { byteChunks, chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { toBfloat16 } from '../engine/xla/bfloat16.ts';
+import { StorageError } from '../storage/storage-error.ts';
 import type { ModelFile } from './layers-format.ts';
 import { type ModelTensor, valuesOf } from './source-tensor.ts';
 
+export const exportDtypes = ['float32', 'bfloat16', 'float16'] as const;
+type Dtype = (typeof exportDtypes)[number];
+const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as const;
+
 export interface SafetensorsOptions {
-  /** Defaults to float32. bfloat16 rounds to nearest, ties to even. */
-  dtype?: 'float32' | 'bfloat16' | undefined;
+  /** Defaults to float32. The others round to nearest, ties to even. */
+  dtype?: Dtype | undefined;
   /** A larger tensor gets a shard of its own. The default of 5 GB is that of huggingface_hub. */
   maxShardBytes?: number;
 }
@@ -23,9 +28,10 @@ export function safetensorsFile(
   { dtype = 'float32' }: SafetensorsOptions = {},
 ): ModelFile {
   async function* content() {
-    yield safetensorsHeader(tensors, metadata, dtype === 'bfloat16' ? 'BF16' : 'F32');
+    yield safetensorsHeader(tensors, metadata, storedTypes[dtype]);
     for (const tensor of tensors)
-      for await (const values of valuesOf(tensor)) yield* dtype === 'bfloat16' ? rounded(values) : byteChunks(values);
+      for await (const values of valuesOf(tensor))
+        yield* dtype === 'float32' ? byteChunks(values) : rounded(values, dtype, tensor.name);
   }
   return { name, content };
 }
@@ -36,9 +42,9 @@ export function shardedSafetensors(
   metadata: Readonly<Record<string, string>>,
   options: SafetensorsOptions = {},
 ): ModelFile[] {
-  const { dtype, maxShardBytes = 5e9 } = options;
+  const { dtype = 'float32', maxShardBytes = 5e9 } = options;
   const bytesOf = (some: readonly ModelTensor[]) =>
-    some.reduce((sum, { shape }) => sum + elementsOf(shape) * (dtype === 'bfloat16' ? 2 : 4), 0);
+    some.reduce((sum, { shape }) => sum + elementsOf(shape) * (dtype === 'float32' ? 4 : 2), 0);
   const shards: ModelTensor[][] = [];
   let filledBytes = Infinity;
   for (const tensor of tensors) {
@@ -62,7 +68,12 @@ export function shardedSafetensors(
   ];
 }
 
-function* rounded(values: Float32Array): Iterable<Uint8Array> {
-  for (let first = 0; first < values.length; first += chunkBytes / 4)
-    yield new Uint8Array(toBfloat16(values.subarray(first, first + chunkBytes / 4)).buffer);
+function* rounded(values: Float32Array, dtype: 'bfloat16' | 'float16', name: string): Iterable<Uint8Array> {
+  for (let first = 0; first < values.length; first += chunkBytes / 4) {
+    const part = values.subarray(first, first + chunkBytes / 4);
+    const halves = dtype === 'bfloat16' ? toBfloat16(part) : new Float16Array(part);
+    if (dtype === 'float16' && (halves.includes(Infinity) || halves.includes(-Infinity)))
+      throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
+    yield new Uint8Array(halves.buffer);
+  }
 }

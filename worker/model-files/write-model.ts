@@ -5,7 +5,13 @@ import { copiedFiles } from '../program/pretrained.ts';
 import { joinLocation } from '../storage/location.ts';
 import type { Storage } from '../storage/storage.ts';
 import { StorageError, storageError } from '../storage/storage-error.ts';
-import { exportProblem, holdsBaseModel, huggingFaceFormat, isReplaced } from './hugging-face/export.ts';
+import {
+  exportProblem,
+  type HuggingFaceOptions,
+  holdsBaseModel,
+  huggingFaceFormat,
+  isReplaced,
+} from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
@@ -30,14 +36,14 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
 export async function filesOf(
   model: TrainedModel,
   format: ModelFormat,
-  options: SafetensorsOptions = {},
+  options: HuggingFaceOptions = {},
 ): Promise<ModelFile[]> {
   switch (format) {
     case 'tfjs':
-      if (options.dtype === 'bfloat16')
+      if ((options.dtype ?? 'float32') !== 'float32')
         throw new StorageError(
           'unusable',
-          'TensorFlow.js reads no bfloat16; add --format safetensors, or omit --dtype',
+          `TensorFlow.js reads no ${options.dtype}; add --format safetensors, or omit --dtype`,
         );
       return await layersFormat(model);
     case 'safetensors':
@@ -51,11 +57,13 @@ export async function filesOf(
   }
 }
 
-export interface WriteOptions extends SafetensorsOptions {
+export interface WriteOptions extends HuggingFaceOptions {
   /** Also removes the files of the other formats, which would hold an earlier model. */
   removesOtherFormats?: boolean;
   /** Receives the existing files that are about to be overwritten or removed. If it throws, nothing is changed. */
   beforeReplacing?: (names: readonly string[]) => void;
+  /** Called before each file is written. */
+  onFile?: (name: string) => void;
   /** The setting that selects the folder, for errors. */
   setting?: string;
 }
@@ -69,7 +77,7 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false, beforeReplacing, setting, ...options }: WriteOptions = {},
+  { removesOtherFormats = false, beforeReplacing, onFile, setting, ...options }: WriteOptions = {},
 ): Promise<void> {
   const fail = (cause: unknown): never => {
     throw storageError(folder, 'write the model', cause, setting);
@@ -77,6 +85,8 @@ export async function writeModel(
   const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
+  if (keepsBase && options.merge)
+    throw new StorageError('unusable', `${folder} holds the base model; choose another directory with --output`);
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
@@ -88,7 +98,10 @@ export async function writeModel(
     await storage.abortWrites(folder).catch(() => {});
     // The shards are replaced one by one, so the old index would combine two models if this is interrupted.
     if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
-    for (const { name, content } of files) await storage.write(joinLocation(folder, name), content);
+    for (const { name, content } of files) {
+      onFile?.(name);
+      await storage.write(joinLocation(folder, name), content);
+    }
     for (const name of replaced)
       if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {

@@ -11,7 +11,7 @@ import type { Tokenizer } from './tokenizer.ts';
 export interface CompletionOptions {
   /** Builds the program's causal language model for fewer tokens. Its weights must have the same names and shapes. */
   model: (tf: Tf, sequenceLength: number) => LayersModel | Promise<LayersModel>;
-  /** A completion ends at its `eosTokenId`. */
+  /** A completion ends at its `eosTokenId` or `stopTokenIds`. */
   tokenizer: Tokenizer;
   /** Only the last tokens of a prompt count if it is longer than a training sequence. */
   prompts: readonly string[];

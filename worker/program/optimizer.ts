@@ -7,6 +7,8 @@ export interface LearningRateSchedule {
   peak: number;
   /** In optimizer updates. Default: 0. */
   warmupSteps?: number;
+  /** Instead of `warmupSteps`, a share of `totalSteps`, which is rounded up. Default: none. */
+  warmupRatio?: number;
   /** Decays to `end`, or by the factor `gamma` at each update in `milestones` as `MultiStepLR`. Default: constant. */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
   /** The update at which the rate reaches `end`, warmup included. Default: the job's number of updates. */
@@ -18,8 +20,11 @@ export interface LearningRateSchedule {
 /** Keras's `clipvalue` (per element), `clipnorm` (per weight) or `global_clipnorm` (PyTorch's `clip_grad_norm_`). */
 export type Clip = { value: number } | { norm: number } | { globalNorm: number };
 
-/** `except` names weights that do not decay, such as `dense1/bias`; `*` is a wildcard. Each must match a weight. */
-export type WeightDecay = number | { rate: number; except?: readonly string[] };
+/**
+ * `except` names weights that do not decay, such as `dense1/bias`; `*` is a wildcard. Each must match a weight.
+ * `'vectors'` exempts all weights with one axis: the biases and normalizations, as in the Trainer of transformers.
+ */
+export type WeightDecay = number | { rate: number; except?: readonly string[] | 'vectors' };
 
 interface SharedOptions {
   /** Schedules count optimizer updates. With gradient accumulation, an update takes several of the job's steps. */

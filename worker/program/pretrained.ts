@@ -8,8 +8,15 @@ export interface WeightMapping {
   units?: readonly number[];
   /** PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. */
   layout: 'same' | 'transposed' | 'batched';
-  /** A `head` may be absent from the pretrained weights, and an `adapter` always is. */
-  role: 'backbone' | 'head' | 'adapter';
+  /**
+   * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than theirs, and an `adapter`
+   * is never in them. A LoRA adapter's file has all but the `backbone`, including the modules that are `saved` in full.
+   */
+  role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
+  /** For an adapter, the key of the weight that it updates. */
+  adapts?: string;
+  /** The key to load instead, for an output head that is tied in the pretrained model but not in this one. */
+  tiedTo?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
 }
@@ -41,6 +48,11 @@ export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 /** The files that an export passes on unchanged. */
 export const copiedFiles = [
   'tokenizer.json',
+  'tokenizer.model',
+  'vocab.json',
+  'vocab.txt',
+  'merges.txt',
+  'added_tokens.json',
   'tokenizer_config.json',
   'special_tokens_map.json',
   'chat_template.jinja',

@@ -5,6 +5,8 @@ export interface Tokenizer {
   vocabSize: number;
   /** Set by `fromPretrained`. */
   eosTokenId?: number;
+  /** All tokens that end a completion, as in generation_config.json. Set by `fromPretrained`. */
+  stopTokenIds?: readonly number[];
   /** Jinja source. Set by `fromPretrained` if the model has one. */
   chatTemplate?: string;
   /** Variables of the chat template, such as `bos_token`. Set by `fromPretrained`. */

@@ -17,7 +17,9 @@ export interface Resumed {
 /** Completes an identity for a job that trains from `start` to `steps`. */
 export function withDuration(identity: JobIdentity, start: TrainingState, steps: number): JobIdentity {
   const totalUpdates = updatesAfter(steps, start, identity.schedule.accumulationSteps);
-  return { ...identity, schedule: { ...identity.schedule, totalUpdates } };
+  const { warmupRatio } = identity.schedule;
+  const warmup = warmupRatio !== undefined && { decayStart: Math.ceil(warmupRatio * totalUpdates) };
+  return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup } };
 }
 
 /** Applies {@link planResume} to a state that it does not refuse, and reports the progress that is lost. */

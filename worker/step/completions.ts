@@ -54,8 +54,9 @@ export class Completions {
           await setImmediate(); // lets a stop request arrive
           if (isStopped()) return undefined;
           const token = predict(tokens);
+          if (token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token)) break;
           // An embedding may be padded with rows that are not tokens.
-          if (token === tokenizer.eosTokenId || !(token < tokenizer.vocabSize)) break;
+          if (!(token < tokenizer.vocabSize)) break;
           tokens.push(token);
         }
         // Decoded with the prompt, because SentencePiece strips a leading space.

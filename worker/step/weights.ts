@@ -58,7 +58,7 @@ export class Weights {
     this.schedule = new UpdateSchedule(settings, state, steps);
     this.#start = state.step;
     this.skippedSteps = state.skippedSteps ?? 0;
-    this.#decays = variables.map(({ name }) => mayDecay(settings, name));
+    this.#decays = variables.map((variable) => mayDecay(settings, variable));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
       if (kind === 'accumulated') return [engine.upload(new Float32Array(elementsOf(shape)), shape, 'float32')];

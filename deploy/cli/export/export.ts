@@ -33,10 +33,14 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
       const advice = 'add --overwrite to replace them, or choose another directory with --output';
       throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
     };
-    await exportModel(directory, model, request.format, { dtype: request.dtype, beforeReplacing, setting: '--output' });
+    const onFile = (name: string) => {
+      if (/-of-\d+\.safetensors$/.test(name)) terminal.write(`${job}: writing ${name}\n`);
+    };
+    const { format, dtype, merge } = request;
+    await exportModel(directory, model, format, { dtype, merge, beforeReplacing, onFile, setting: '--output' });
     const { weights, pretrained } = model.layers;
-    const isAdapter = pretrained?.adapterConfig !== undefined && (request.format ?? 'huggingface') === 'huggingface';
-    const exported = isAdapter ? 'LoRA adapter' : count(weights.length, 'weight');
+    const isAdapter = pretrained?.adapterConfig !== undefined && (format ?? 'huggingface') === 'huggingface';
+    const exported = isAdapter ? (merge ? 'merged model' : 'LoRA adapter') : count(weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;

@@ -23,12 +23,16 @@ const namedDecay = z.enum(['cosine', 'linear'], mustBe("'cosine', 'linear' or { 
 const schedule = options({
   peak: nonNegative,
   warmupSteps: integer(0).optional(),
+  warmupRatio: z.number(mustBe('a number from 0 to 1')).min(0).max(1).optional(),
   decay: select((decay) => (isRecord(decay) ? stepDecay : namedDecay)).optional(),
   totalSteps: integer(0).optional(),
   end: amount,
 });
 const patterns = z.array(z.string(mustBe('a string')), mustBe("a list of names of weights, such as '*/bias'"));
-const weightDecay = options({ rate: nonNegative, except: patterns.optional() });
+const weightDecay = options({
+  rate: nonNegative,
+  except: select((except) => (except === 'vectors' ? z.string() : patterns)).optional(),
+});
 
 const shared = {
   learningRate: select((rate) => (typeof rate === 'function' ? z.function() : isRecord(rate) ? schedule : nonNegative)),
@@ -79,6 +83,8 @@ export function checkOptimizer(returned: unknown): OptimizerOptions {
   }
   const advice = (key: string) => translations.get(key.replaceAll('_', '').toLowerCase());
   const problems = optionProblems(options({ ...shared, ...optimizers[known] }, { subject: known, advice }), given);
+  const { warmupSteps, warmupRatio } = isRecord(given['learningRate']) ? given['learningRate'] : {};
+  if (warmupSteps !== undefined && warmupRatio !== undefined) problems.push('set warmupSteps or warmupRatio, not both');
   if (problems.length > 0) {
     throw new ProgramError('badOptimizer', `optimizer returned wrong settings: ${problems.join('; ')}`);
   }

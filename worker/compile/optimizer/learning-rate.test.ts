@@ -25,6 +25,10 @@ describe('learningRateAt', () => {
     );
   });
 
+  it('warms up for a share of the updates, rounded up as in transformers', () => {
+    assert.deepEqual(ratesOf({ peak: 1, warmupRatio: 0.3, decay: 'cosine' }, 5), [0.5, 1, 1, 0.75, 0.25]);
+  });
+
   it('names the step for which a function returns an invalid rate', () => {
     for (const returned of [Number.NaN, -1, undefined]) {
       assert.throws(() => learningRateAt(() => returned as number, 3, 9), /for step 3 it returned (NaN|-1|undefined)/);

@@ -14,8 +14,10 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
     const problem = `learningRate must return a number of at least 0; for step ${step} it returned ${textOf(returned)}`;
     throw new ProgramError('badOptimizer', problem);
   }
-  const { peak, warmupSteps = 0, decay, totalSteps = steps, end = 0 } = rate;
-  if (step < warmupSteps) return (peak * (step + 1)) / warmupSteps;
+  const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
+  const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
+  // A decay that was shifted has begun, even if the share of a longer job would still be warming up.
+  if (step < warmupSteps && decayShift === 0) return (peak * (step + 1)) / warmupSteps;
   if (decay === undefined) return peak;
   if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;
   const decayStart = warmupSteps + decayShift;

@@ -1,5 +1,5 @@
 import type { OptimizerStep } from '../../engine/updates.ts';
-import type { Graph } from '../../graph/graph.ts';
+import type { Graph, Variable } from '../../graph/graph.ts';
 import type { Pass, Passes } from '../../memory/event.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
@@ -81,9 +81,13 @@ function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: numb
   return isDecoupled(settings) ? { weightDecay: rate } : { l2: rate };
 }
 
-/** Whether weight decay applies to the weight of this name. */
-export function mayDecay({ weightDecay }: OptimizerOptions, name: string): boolean {
-  return typeof weightDecay !== 'object' || !(weightDecay.except ?? []).some((pattern) => matches(pattern, name));
+/** Whether weight decay applies to this weight. */
+export function mayDecay(
+  { weightDecay }: OptimizerOptions,
+  { name, shape }: Pick<Variable, 'name' | 'shape'>,
+): boolean {
+  const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
+  return except === 'vectors' ? shape.length > 1 : !except.some((pattern) => matches(pattern, name));
 }
 
 function matches(pattern: string, name: string): boolean {
@@ -96,7 +100,7 @@ export function checkWeightDecayPatterns(
   { weightDecay }: OptimizerOptions,
   { variables }: Pick<Graph, 'variables'>,
 ): void {
-  if (typeof weightDecay !== 'object') return;
+  if (typeof weightDecay !== 'object' || weightDecay.except === 'vectors') return;
   const names = variables.flatMap(({ kind, name }) => (kind === 'trained' ? [name] : []));
   const unmatched = (weightDecay.except ?? []).filter((pattern) => !names.some((name) => matches(pattern, name)));
   if (unmatched.length === 0) return;

@@ -123,8 +123,8 @@ export class WeightUpdates {
   }
 
   /** The learning rate and the step count come from {@link scalars}. */
-  #stepOf({ name }: Variable) {
-    return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, name)).update;
+  #stepOf(variable: Variable) {
+    return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }
 
   /** `result` is the new value of a trainable variable, and otherwise a sum over `ranks` ranks. */

@@ -9,6 +9,8 @@ export const labelBit = 2 ** 31;
 
 export interface EncodeSettings {
   eosId: number | undefined;
+  /** A pretrained model may have no embedding for the last tokens of its tokenizer. */
+  vocabSize?: number;
   chatTemplate: string | undefined;
   specialTokens: Readonly<Record<string, string>> | undefined;
   assistantOnlyLoss: boolean;
@@ -33,6 +35,14 @@ export class Encoder {
    * @throws ProgramError if the chat template is missing or unusable, and Error if the document is
    */
   encode(document: Document): Uint32Array {
+    const tokens = this.#encode(document);
+    const { vocabSize = Infinity } = this.#settings;
+    const unknown = tokens.find((token) => (token & ~labelBit) >= vocabSize);
+    if (unknown === undefined) return tokens;
+    throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown & ~labelBit])}`);
+  }
+
+  #encode(document: Document): Uint32Array {
     if (document.kind === 'text')
       return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), [[0, Infinity]]);
     const tokens = document.kind === 'chat' ? this.#chat(document) : this.#completion(document.prompt, document.text);

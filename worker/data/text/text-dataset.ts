@@ -93,6 +93,7 @@ export async function openCorpus(
   const eosId = eosToken === undefined ? tokenizer.eosTokenId : tokenizer.tokenToId(eosToken);
   const settings = {
     eosId,
+    vocabSize: tokenizer.vocabSize,
     chatTemplate: chatTemplate ?? tokenizer.chatTemplate,
     specialTokens: { ...(eosId !== undefined && { eos_token: tokenizer.decode([eosId]) }), ...tokenizer.specialTokens },
     assistantOnlyLoss,

@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
 import { optionProblems } from '../../program/options.ts';
-import { type PretrainedInfo, pretrainedLayers } from '../../program/pretrained.ts';
+import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../../program/pretrained.ts';
 import { probability, size } from './architectures/architecture.ts';
 import { type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
-import { type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
@@ -16,7 +16,7 @@ export interface BuildOptions {
    */
   packed?: boolean;
   /**
-   * Class names by label. Builds a classifier, whose head is newly initialized unless the pretrained one fits.
+   * Class names by label. Builds a classifier, whose head is newly initialized unless it already has these labels.
    * Default: the head of config.json.
    */
   labels?: readonly string[];
@@ -80,16 +80,30 @@ export function buildModel(
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = architecture;
-  const weights = nn.weights.map((each) =>
-    each.role === 'adapter' ? each : { ...each, keys: each.keys.map(savedKey) },
-  );
+  const classifier = nn.weights.findLast(({ role }) => role === 'head');
+  const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
+  const weights = nn.weights.map((each): WeightMapping => {
+    if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
+    const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
+    return { ...each, keys: each.keys.map(savedKey), ...(isNew && { role: 'newHead' }) };
+  });
   const described = { ...origin, weights, config: exportedConfig(config.json, className, labels) };
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
 }
 
-const isCausal = (className: string) => /CausalLM$|LMHeadModel$/.test(className);
+const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;
+
+/** The class names of a pretrained head by label. Undefined if it has only placeholders, which name nothing. */
+export function pretrainedLabels({ id2label }: Json): string[] | undefined {
+  const labels = Object.values(id2label ?? {}).map(String);
+  return labels.every((label) => /^LABEL_\d+$/.test(label)) ? undefined : labels;
+}
+
+function keepsLabels({ settings }: ParsedConfig, labels: readonly string[]): boolean {
+  return JSON.stringify(pretrainedLabels(settings) ?? labels) === JSON.stringify(labels);
+}
 
 function selectHead({ name, architecture, settings }: ParsedConfig, labels: readonly string[] | undefined) {
   const { languageModel, classifier } = architecture.classes;
@@ -110,15 +124,22 @@ function exportedConfig(json: Json, className: string, labels?: readonly string[
     id2label: Object.fromEntries(labels.entries()),
     label2id: Object.fromEntries(labels.map((label, id) => [label, id])),
   };
-  return { ...json, ...classes, architectures: [className], dtype: 'float32', torch_dtype: undefined };
+  return {
+    ...json,
+    ...classes,
+    architectures: [className],
+    dtype: json['dtype'] ?? json['torch_dtype'],
+    torch_dtype: undefined,
+  };
 }
 
 function adapterConfig(
   { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
   className: string,
-  { options, selected }: LoraTargets,
+  lora: LoraTargets,
 ): Json {
-  const heads = new Set(weights.filter(({ role }) => role === 'head').map(({ name }) => name.split('/')[0]));
+  const { options } = lora;
+  const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(moduleOf));
   return {
     peft_type: 'LORA',
     task_type: isCausal(className) ? 'CAUSAL_LM' : null,
@@ -127,8 +148,8 @@ function adapterConfig(
     r: options.rank,
     lora_alpha: options.alpha,
     lora_dropout: options.dropout,
-    target_modules: selected,
-    modules_to_save: heads.size > 0 ? [...heads] : null,
+    target_modules: lora.modulesThatAre('adapted'),
+    modules_to_save: saved.size > 0 ? [...saved] : null,
     fan_in_fan_out: config['model_type'] === 'gpt2',
   };
 }

@@ -4,14 +4,25 @@ import { isRecord } from '../../program/options.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Architecture } from './architectures/architecture.ts';
 import { bert } from './architectures/bert.ts';
+import { gemma3Text } from './architectures/gemma3.ts';
 import { gpt2 } from './architectures/gpt2.ts';
 import { llama } from './architectures/llama.ts';
+import { mistral } from './architectures/mistral.ts';
+import { qwen2, qwen3 } from './architectures/qwen.ts';
 import { resnet } from './architectures/resnet.ts';
 import { vit } from './architectures/vit.ts';
 
 export type Json = Readonly<Record<string, unknown>>;
 
-const architectures = new Map<unknown, Architecture>(Object.entries({ bert, gpt2, llama, resnet, vit }));
+const architectures = new Map<unknown, Architecture>(
+  Object.entries({ bert, gemma3_text: gemma3Text, gpt2, llama, mistral, qwen2, qwen3, resnet, vit }),
+);
+
+export const isCausal = (className: string) => /CausalLM$|LMHeadModel$/.test(className);
+
+export const causalModelTypes = [...architectures]
+  .filter(([, { classes }]) => isCausal(classes.languageModel ?? ''))
+  .map(([type]) => String(type));
 
 const common = z.object({
   model_type: z.string(),
@@ -25,7 +36,9 @@ const ignoredSettings = new Set([
   ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task problem_type'.split(' '),
   ...'use_cache gradient_checkpointing chunk_size_feed_forward tokenizer_class task_specific_params'.split(' '),
   ...'return_dict output_attentions output_hidden_states do_sample max_length temperature top_k top_p'.split(' '),
-  ...'bos_token_id eos_token_id pad_token_id sep_token_id'.split(' '),
+  ...'bos_token_id eos_token_id pad_token_id sep_token_id cache_implementation unsloth_fixed unsloth_version'.split(
+    ' ',
+  ),
 ]);
 
 export interface ParsedConfig {
@@ -37,7 +50,10 @@ export interface ParsedConfig {
   settings: z.output<typeof common> & Json;
 }
 
-/** Throws ProgramError that names every unknown or unsupported setting. A setting of null is unset. */
+/**
+ * Throws ProgramError that names every unknown or unsupported setting. A setting of null is unset, unless null has a
+ * meaning of its own, as for `sliding_window`.
+ */
 export function parseConfig(name: string, json: Json): ParsedConfig {
   const architecture = architectures.get(json['model_type']);
   if (architecture === undefined) {
@@ -47,7 +63,9 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
       `model_type ${JSON.stringify(json['model_type'])} is not supported; use one of ${supported}`,
     );
   }
-  const given = Object.fromEntries(Object.entries(json).filter(([, value]) => value !== null));
+  const schemas = new Map<string, z.ZodType>(Object.entries(architecture.config.shape));
+  const isSet = ([key, value]: [string, unknown]) => value !== null || schemas.get(key)?.safeParse(null).success;
+  const given = Object.fromEntries(Object.entries(json).filter(isSet));
   const [shared, own] = [common.safeParse(given), architecture.config.safeParse(given)];
   const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
   const problems = [

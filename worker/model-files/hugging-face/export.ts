@@ -8,13 +8,14 @@ import { StorageError } from '../../storage/storage-error.ts';
 import { listNames } from '../initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../layers-format.ts';
 import {
+  exportDtypes,
   indexName,
   type SafetensorsOptions,
   safetensorsFile,
   shardedSafetensors,
   shardPattern,
 } from '../safetensors-format.ts';
-import { type ModelTensor, readTensor } from '../source-tensor.ts';
+import { type ModelTensor, readTensor, valuesOf } from '../source-tensor.ts';
 import { maxBytesOf } from './hub/repository.ts';
 import { stateDictEntries } from './load-weights.ts';
 
@@ -37,20 +38,43 @@ export function holdsBaseModel(folder: string, { layers: { pretrained } }: Train
   }
 }
 
+export interface HuggingFaceOptions extends SafetensorsOptions {
+  /** Adds a LoRA adapter to the weights of its base model. `dtype` then defaults to that of the base model. */
+  merge?: boolean | undefined;
+}
+
 /**
  * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT.
  * @throws StorageError if the model is not a Hugging Face model
  */
-export function huggingFaceFormat({ layers, tensors }: TrainedModel, options: SafetensorsOptions = {}): ModelFile[] {
+export function huggingFaceFormat({ layers, tensors }: TrainedModel, given: HuggingFaceOptions = {}): ModelFile[] {
   const problem = exportProblem(layers);
-  if (problem !== undefined)
-    throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit --format`);
-  const { weights, config, adapterConfig, files } = layers.pretrained as PretrainedInfo;
-  const isAdapter = adapterConfig !== undefined;
-  const stateDict = weights
-    .filter(({ role, isReference }) => !isReference && (!isAdapter || role !== 'backbone'))
-    .flatMap((mapping) => toStateDict(mapping, tensors.get(mapping.name) as ModelTensor))
-    .map((tensor) => (isAdapter ? { ...tensor, name: `base_model.model.${tensor.name}` } : tensor));
+  if (problem !== undefined) {
+    const flag = given.merge ? '--merge' : '--format';
+    throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit ${flag}`);
+  }
+  const { weights: all, config, adapterConfig, files } = layers.pretrained as PretrainedInfo;
+  const weights = all.filter(({ isReference }) => !isReference);
+  const baseDtype = given.merge ? exportDtypes.find((dtype) => dtype === config['dtype']) : undefined;
+  const options = { ...given, dtype: given.dtype ?? baseDtype ?? 'float32' };
+  const isAdapter = adapterConfig !== undefined && !given.merge;
+  const entriesOf = (mapping: WeightMapping) => toStateDict(mapping, tensors.get(mapping.name)!);
+  const merged = (mapping: WeightMapping) =>
+    entriesOf(mapping).map((entry) => {
+      const [a, b] = weights.filter(({ adapts }) => adapts === entry.name);
+      if (a === undefined || b === undefined) return entry;
+      const scale = Number(adapterConfig?.['lora_alpha']) / Number(adapterConfig?.['r']);
+      return mapping.layout === 'transposed'
+        ? withLowRankUpdate(entry, entriesOf(b)[0]!, entriesOf(a)[0]!, scale)
+        : withLowRankUpdate(entry, tensors.get(a.name)!, tensors.get(b.name)!, scale);
+    });
+  const stateDict = isAdapter
+    ? weights
+        .filter(({ role }) => role !== 'backbone')
+        .flatMap(entriesOf)
+        .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}` }))
+    : weights.filter(({ role }) => role !== 'adapter').flatMap(merged);
+  const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) && { tie_word_embeddings: false };
   const json = (name: string, value: object) => ({
     name,
     content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
@@ -70,7 +94,8 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel, options: Sa
     // transformers would take an adapter's folder for a full model if it had a config.json.
     isAdapter
       ? json('base_config.json', config)
-      : json('config.json', { ...config, dtype: options.dtype ?? 'float32' }),
+      : // transformers 4 calls it torch_dtype.
+        json('config.json', { ...config, ...untied, dtype: options.dtype, torch_dtype: options.dtype }),
     ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),
   ];
 }
@@ -83,6 +108,40 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
+/** Streams `weight + scale · left · right`, for `[rows, columns]`, `[rows, rank]` and `[rank, columns]`. */
+function withLowRankUpdate(weight: ModelTensor, left: ModelTensor, right: ModelTensor, scale: number): ModelTensor {
+  const [rank, columns] = right.shape as [number, number];
+  async function* chunks() {
+    const [a, b] = [await load(left), await load(right)];
+    const update = new Float64Array(columns);
+    let at = 0;
+    for await (const chunk of valuesOf(weight)) {
+      const sums = new Float32Array(chunk.length);
+      for (let index = 0; index < chunk.length; index++, at++) {
+        const column = at % columns;
+        if (column === 0) multiplyRow(a.subarray((at / columns) * rank, (at / columns + 1) * rank), b, update);
+        sums[index] = chunk[index]! + scale * update[column]!;
+      }
+      yield sums;
+    }
+  }
+  return { name: weight.name, shape: weight.shape, chunks };
+}
+
+function multiplyRow(row: Float32Array, matrix: Float32Array, product: Float64Array): void {
+  product.fill(0);
+  for (let k = 0, from = 0; k < row.length; k++) {
+    const factor = row[k]!;
+    for (let column = 0; column < product.length; column++) product[column]! += factor * matrix[from++]!;
+  }
+}
+
+async function load(tensor: ModelTensor): Promise<Float32Array> {
+  const values = new Float32Array(elementsOf(tensor.shape));
+  await readTensor(tensor, values);
+  return values;
+}
+
 /** Holds one weight in memory at a time. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
   const entries = stateDictEntries(mapping, tensor.shape);
@@ -93,9 +152,7 @@ function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[]
     const firstOutput = end;
     end += entry.shape[0] as number;
     async function* chunks() {
-      const values = new Float32Array(elementsOf(tensor.shape));
-      await readTensor(tensor, values);
-      yield transposeOutputs(values, firstOutput, entry.shape);
+      yield transposeOutputs(await load(tensor), firstOutput, entry.shape);
     }
     return { ...entry, chunks };
   });

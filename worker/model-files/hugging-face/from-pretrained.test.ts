@@ -24,17 +24,44 @@ const pretrained =
   async () =>
     (await fromPretrained(fixture(name), { config })).build(tf, { sequenceLength: 8, ...options });
 
+async function attentionOf(name: string, config: Json) {
+  await openEngine('wasm');
+  const model = await pretrained(name, config)();
+  const settings = model.layers.filter((layer) => layer.name.endsWith('self_attn')).map((layer) => layer.getConfig());
+  model.dispose();
+  return settings;
+}
+
 describe('fromPretrained', function () {
   this.timeout(60_000);
+  const asLlama = {
+    model_type: 'llama',
+    architectures: null,
+    layer_types: null,
+    max_window_layers: null,
+    use_sliding_window: null,
+  };
   const refused: [string, Json, BuildOptions, RegExp][] = [
-    ['llama', { model_type: 'qwen2' }, {}, /model_type "qwen2" is not supported; use one of bert, gpt2/],
+    ['llama', { model_type: 'mixtral' }, {}, /model_type "mixtral" is not supported; use one of bert, gemma3_text/],
     ['bert', { architectures: ['BertForQuestionAnswering'] }, {}, /architecture BertForQuestionAnswering is not/],
     ['llama', { quantization_config: {}, sliding_window: 4 }, {}, /quantization_config in .* sliding_window in/],
-    ['llama', { rope_scaling: { rope_type: 'yarn' } }, {}, /rope_scaling: .*yarn.* is not supported/],
+    ['llama', { rope_scaling: { type: 'dynamic', factor: 2 } }, {}, /rope_scaling: .*dynamic.* is not supported/],
     ['gpt2', { scale_attn_by_inverse_layer_idx: true }, {}, /scale_attn_by_inverse_layer_idx: true in config.json/],
     ['vit', { hidden_act: 'quick_gelu' }, {}, /hidden_act: "quick_gelu" in config.json is not supported/],
     ['llama3', { vocab_size: 30 }, {}, /the tokenizer has 32 tokens, but the embedding has only 30/],
-    ['llama', {}, { lora: { targetModules: ['q_proj', 'proj'] } }, /target proj matches no .* has self_attn.q_proj,/],
+    [
+      'llama',
+      {},
+      { lora: { targetModules: ['q_proj', 'proj'] } },
+      /target proj matches no .* has model.embed_tokens, self_attn.q_proj,/,
+    ],
+    ['llama', {}, { lora: { modulesToSave: ['k_proj'] } }, /modulesToSave has k_proj, but only .* model.embed_tokens/],
+    ['bert', {}, { lora: { targetModules: ['word_embeddings'] } }, /word_embeddings, which is tied to cls.predictions/],
+    ['qwen3', asLlama, {}, /weights, which also have model.layers.0.self_attn.k_norm.weight/],
+    ['gpt2', { n_layer: 1 }, {}, /weights, which also have transformer.h.1/],
+    ['mistral', { tie_word_embeddings: true }, {}, /ties lm_head to the embedding, but their weights differ/],
+    ['qwen2', { layer_types: ['full_attention'] }, {}, /layer_types: .* one for each of num_hidden_layers/],
+    ['gemma3', { final_logit_softcapping: 30 }, {}, /final_logit_softcapping in config.json is not supported/],
     ['resnet', {}, { lora: {} }, /LoRA needs linear modules/],
     ['gpt2', {}, { sequenceLength: 33 }, /sequenceLength must be from 1 to 32, not 33/],
     ['gpt2', {}, { labels: ['a', 'b'] }, /GPT2LMHeadModel is not a classifier/],
@@ -60,6 +87,36 @@ describe('fromPretrained', function () {
     const { messages, training } = await load(pretrained('vit', {}, { labels: ['cat', 'dog'] }));
     assert.match(messages?.[1] ?? '', /^randomly initialized: classifier.weight \(\[2, 8\] here/);
     assert.deepEqual(training.model.pretrained?.config['id2label'], { 0: 'cat', 1: 'dog' });
+  });
+
+  it('keeps a head of the same size only for its own labels', async () => {
+    const id2label = { 0: 'dog', 1: 'cat', 2: 'cow' };
+    const messagesFor = async (labels: string[]) => (await load(pretrained('vit', { id2label }, { labels }))).messages;
+    assert.match(String(await messagesFor(['dog', 'cat', 'cow'])), /^all 32 weights/);
+    assert.match(String(await messagesFor(['cat', 'cow', 'dog'])), /initialized: classifier.weight .* other labels/);
+  });
+
+  const gemmaBefore5 = {
+    rope_parameters: null,
+    layer_types: null,
+    sliding_window_pattern: 2,
+    rope_theta: 100,
+    rope_local_base_freq: 10,
+    rope_scaling: { rope_type: 'linear', factor: 2 },
+  };
+  const yarn = { type: 'yarn', factor: 4, original_max_position_embeddings: 64, beta_fast: 8 };
+  for (const [name, config] of Object.entries({
+    gemma3: gemmaBefore5,
+    qwen2: { layer_types: null },
+    qwen3: { rope_parameters: null, rope_theta: 20, rope_scaling: yarn },
+  }))
+    it(`builds the same ${name} from the settings of transformers 4`, async () => {
+      assert.deepEqual(await attentionOf(name, config), await attentionOf(name, {}));
+    });
+
+  it('reads a sliding_window of null as no window, not as the default', async () => {
+    const [attention] = await attentionOf('mistral', { sliding_window: null });
+    assert.deepEqual([attention?.['numHeads'], attention?.['slidingWindow']], [2, undefined]);
   });
 
   it("loads the weights into a program's own model, but does not export that", async () => {

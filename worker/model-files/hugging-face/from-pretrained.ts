@@ -11,13 +11,15 @@ import { type Json, modelError, parseConfig, parseJson } from './config.ts';
 import { maxBytesOf, openRepository } from './hub/repository.ts';
 import { imageTransforms } from './image-processor.ts';
 import { weightsFileOf } from './load-weights.ts';
-import { pretrainedTokenizer } from './tokenizer-files.ts';
+import { loadChatTemplate, pretrainedTokenizer, withChatTemplate } from './tokenizer-files.ts';
 
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
   revision?: string | undefined;
   /** Overrides settings of config.json. Null removes one. Default: none. */
   config?: Json | undefined;
+  /** Replaces the chat template, also in exports: a `.jinja` file's path or URL, or another model. Default: none. */
+  chatTemplate?: string | undefined;
 }
 
 export interface PretrainedModel extends ModelBuilder {
@@ -29,12 +31,15 @@ export interface PretrainedModel extends ModelBuilder {
   imageTransforms: (options?: { augment?: boolean }) => Transform[];
 }
 
+/** The first byte of a SentencePiece model, which is a protocol buffer. */
+const sentencePieceTag = 0x0a;
+
 /** A program's functions are called several times, and must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
 
 /**
- * Opens a GPT-2, Llama, BERT, ViT or ResNet model, like `from_pretrained` of transformers for PyTorch. This reads only
- * its config and tokenizer. Rank 0 loads the weights into the result of `build` when training starts.
+ * Opens a Llama, Qwen, Mistral, Gemma, GPT-2, BERT, ViT or ResNet model, like `from_pretrained` of transformers for
+ * PyTorch. This reads only its config and tokenizer. The result of `build` gets the weights when training starts.
  * @param model `owner/name` on the Hugging Face Hub, or the absolute path or file URL of a folder
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
  * @example
@@ -47,7 +52,7 @@ const opened = new Map<string, Promise<PretrainedModel>>();
  * });
  */
 export async function fromPretrained(model: string | URL, options: PretrainedOptions = {}): Promise<PretrainedModel> {
-  rejectUnknownKeys('the second argument of fromPretrained', options, ['revision', 'config']);
+  rejectUnknownKeys('the second argument of fromPretrained', options, ['revision', 'config', 'chatTemplate']);
   const name = String(model).startsWith('file:') ? fileURLToPath(model) : String(model);
   const key = JSON.stringify([name, options]);
   const opening = opened.get(key) ?? open(name, options);
@@ -73,9 +78,25 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   // These are copied into checkpoints and exports. Loading the tokenizer checks its file.
   for (const file of names.filter((each) => each !== 'tokenizer.json')) {
     if (file.endsWith('.json')) readJson(file);
+    else if (file === 'tokenizer.model' && read(file)[0] === sentencePieceTag) continue;
     else if (!isUtf8(read(file)) || read(file).includes(0)) throw modelError(name, `${file} is not a text file`);
   }
-  const tokenizer = paths.has('tokenizer.json') ? await pretrainedTokenizer(paths, config) : undefined;
+  const own = paths.has('tokenizer.json') ? await pretrainedTokenizer(paths, config) : undefined;
+  const { tokenizer, changedFiles } =
+    options.chatTemplate === undefined
+      ? { tokenizer: own, changedFiles: {} }
+      : withChatTemplate(
+          name,
+          paths,
+          own ?? throwMissing('tokenizer.json'),
+          await loadChatTemplate(options.chatTemplate),
+        );
+  const packFiles = () => {
+    const contents = { ...Object.fromEntries(names.slice(1).map((file) => [file, read(file)])), ...changedFiles };
+    return Object.fromEntries(
+      Object.entries(contents).map(([file, each]) => [file, gzipSync(each).toString('base64')]),
+    );
+  };
   let files: Record<string, string> | undefined;
   return {
     config: config.settings,
@@ -85,7 +106,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     imageTransforms: ({ augment = false } = {}) =>
       imageTransforms(name, readJson('preprocessor_config.json'), Number(config.settings['image_size']), augment),
     build: (tf, buildOptions) => {
-      files ??= Object.fromEntries(names.slice(1).map((file) => [file, gzipSync(read(file)).toString('base64')]));
+      files ??= packFiles();
       return buildModel(tf, config, { source, weightsBytes, files }, buildOptions);
     },
   };

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { elementsOf } from '../../engine/tensor.ts';
@@ -7,12 +8,12 @@ import type { PretrainedInfo, PretrainedSource, WeightMapping } from '../../prog
 import { listNames, type WeightMatch } from '../initial-weights.ts';
 import { readShards, readWeights } from '../read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../source-tensor.ts';
-import { modelError, parseJson } from './config.ts';
+import { isCausal, modelError, parseJson } from './config.ts';
 import { type DownloadProgress, maxBytesOf, openRepository, type Repository } from './hub/repository.ts';
 
 const shardIndex = z.object({ weight_map: z.record(z.string(), z.string().regex(/^[^/]+\.safetensors$/)) });
 /** Constants that older versions of transformers saved with the weights. */
-const buffers = /\.(attn\.(masked_)?bias|inv_freq|num_batches_tracked)$/;
+const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
 
 /** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
 export function weightsFileOf({ source, names, unavailable }: Repository): string {
@@ -26,6 +27,8 @@ export function weightsFileOf({ source, names, unavailable }: Repository): strin
   throw unavailable ?? modelError(source.name, `${problem}; convert the model with save_pretrained of transformers`);
 }
 
+const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
+
 /** Below this, the exact comparison of shapes comes early enough, and names the weights. */
 const minCheckedParameters = 2 ** 24;
 
@@ -38,7 +41,9 @@ export function checkDeclaredSize(
   layout: StateLayout,
 ): void {
   const backbone = new Set(
-    weights.filter(({ role, isReference }) => role === 'backbone' && !isReference).map(({ name }) => name),
+    weights.flatMap(({ name, role, tiedTo, isReference }) =>
+      isPretrained(role) && !tiedTo && !isReference ? [name] : [],
+    ),
   );
   const stored = allTensors(layout).filter(({ name }) => backbone.has(name));
   const parameters = stored.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
@@ -74,13 +79,16 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
   });
 }
 
-/** Throws ProgramError if a weight other than a classification head is missing or has another shape. */
-export function matchStateDict(
+/**
+ * Throws ProgramError if a weight other than a classification head is missing or has another shape, or if the files
+ * have backbone weights that the architecture lacks.
+ */
+export async function matchStateDict(
   modelName: string,
   layout: StateLayout,
-  mappings: readonly WeightMapping[],
+  { weights: mappings, config }: Pick<PretrainedInfo, 'weights' | 'config'>,
   stateDict: readonly StreamedTensor[],
-): WeightMatch {
+): Promise<WeightMatch> {
   const shapes = new Map(allTensors(layout).map(({ name, shape }) => [name, shape]));
   // Early BERT checkpoints say gamma and beta.
   const byKey = new Map(
@@ -97,20 +105,57 @@ export function matchStateDict(
   for (const mapping of mappings) {
     const shape = shapes.get(mapping.name);
     if (shape === undefined || mapping.role === 'adapter') continue;
-    const parts = mapping.keys.flatMap((key) => find(key) ?? []);
+    const keys = mapping.tiedTo === undefined ? mapping.keys : [mapping.tiedTo];
+    const parts = keys.flatMap((key) => find(key) ?? []);
     for (const part of parts) unused.delete(part);
-    const mismatches = stateDictEntries(mapping, shape).flatMap(({ name, shape: expected }) => {
+    const mismatches = stateDictEntries({ ...mapping, keys }, shape).flatMap(({ name, shape: expected }) => {
       const actual = find(name)?.shape.join(', ');
       if (actual === undefined) return [name];
       return actual === expected.join(', ') ? [] : [`${name} ([${expected.join(', ')}] here, [${actual}] in the file)`];
     });
-    if (mismatches.length === 0) sources.set(mapping.name, concatenated(mapping, shape, parts));
-    else (mapping.role === 'head' ? missing : problems).push(...mismatches);
+    if (mismatches.length > 0) (isPretrained(mapping.role) ? problems : missing).push(...mismatches);
+    else if (mapping.role === 'newHead') missing.push(...keys.map((key) => `${key} (the file's is for other labels)`));
+    else sources.set(mapping.name, concatenated(mapping, shape, parts));
   }
   if (problems.length > 0)
     throw modelError(modelName, `config.json does not match the weights, which lack ${listNames(problems)}`);
+  const expected = new Set(mappings.flatMap(({ keys, tiedTo }) => (tiedTo ? [] : keys.map(find))));
+  const leftOver = [...unused].filter((tensor) => !expected.has(tensor));
+  const embeddingKey = mappings[0]!.keys[0]!;
+  checkBackbone(modelName, leftOver, byKey.has(embeddingKey) ? embeddingKey.replace(/\..*/, '.') : '');
+  // Some files repeat a tied head. If it differs, transformers does not tie it.
+  const head = leftOver.find(({ name }) => name === 'lm_head.weight');
+  if (head !== undefined && config['tie_word_embeddings'] !== false && isCausal(String(config['architectures']))) {
+    if (!(await startEqually(head, find(embeddingKey)))) {
+      const advice = 'set config: { tie_word_embeddings: false }';
+      throw modelError(modelName, `config.json ties lm_head to the embedding, but their weights differ; ${advice}`);
+    }
+    unused.delete(head);
+  }
   const unusedNames = [...unused].map(({ name }) => name);
   return { sources, matched: [...sources.keys()], missing, missingFrozen: [], unused: unusedNames };
+}
+
+/**
+ * Weights that remain in the backbone mean that config.json describes another model. Those of other heads do not.
+ * @param prefix of the backbone's keys in the file
+ */
+function checkBackbone(modelName: string, leftOver: readonly StreamedTensor[], prefix: string): void {
+  const names = leftOver
+    .map(({ name }) => name)
+    .filter((name) => name.startsWith(prefix) && !/(^|\.)(pooler|mask_token|lm_head)\b/.test(name));
+  if (names.length === 0) return;
+  const problem = `config.json does not match the weights, which also have ${listNames(names)}`;
+  throw modelError(modelName, `${problem}; check model_type and the overrides in config`);
+}
+
+/** Compares one chunk, since a table may have gigabytes and training changes all of it. */
+async function startEqually(a: StreamedTensor, b: StreamedTensor | undefined): Promise<boolean> {
+  const start = async (tensor: StreamedTensor | undefined) => {
+    for await (const chunk of tensor?.chunks() ?? []) return chunk.slice();
+    return undefined;
+  };
+  return isDeepStrictEqual(await start(a), await start(b));
 }
 
 /** PyTorch's output axis is the first, so concatenating along it reads the parts in sequence. */

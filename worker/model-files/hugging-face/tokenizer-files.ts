@@ -1,5 +1,6 @@
 import { openFile } from '../../data/shards/files.ts';
-import { openTokenizer, type PrependScheme } from '../../data/text/tokenizer.ts';
+import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { openTokenizer, type PrependScheme, sourceOf } from '../../data/text/tokenizer.ts';
 import { readAtMost } from '../../io/http.ts';
 import { readConfined } from '../../io/local-files.ts';
 import { isRecord } from '../../program/options.ts';
@@ -12,6 +13,7 @@ type Paths = ReadonlyMap<string, string>;
 
 const templateFile = 'chat_template.jinja';
 const configFile = 'tokenizer_config.json';
+const generationFile = 'generation_config.json';
 
 const read = (paths: Paths, file: string) => readConfined(paths.get(file)!, maxBytesOf(file));
 const readJson = (model: string, paths: Paths, file: string) =>
@@ -22,7 +24,10 @@ export async function pretrainedTokenizer(paths: Paths, { name, json, settings }
   const config = { ...readJson(name, paths, 'special_tokens_map.json'), ...readJson(name, paths, configFile) };
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, prependSchemeOf(config));
   const rows = Number(settings['vocab_size']);
-  if (tokenizer.vocabSize > rows) {
+  // Gemma 3 1B has no row for its image token. As in transformers, such a token fails only if the data has it.
+  let needed = tokenizer.vocabSize;
+  while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
+  if (needed > rows) {
     const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
     throw modelError(name, `${problem}; call resize_token_embeddings of transformers, and save the model again`);
   }
@@ -34,12 +39,46 @@ export async function pretrainedTokenizer(paths: Paths, { name, json, settings }
   const eosToken = specialTokens['eos_token'];
   const eosTokenId = eosToken === undefined ? [json['eos_token_id']].flat()[0] : tokenizer.tokenToId(eosToken);
   const chatTemplate = templateOf(paths, config);
+  const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? json['eos_token_id']].flat();
   return {
     ...tokenizer,
+    vocabSize: needed,
+    stopTokenIds: [...new Set(stops.filter((id) => typeof id === 'number'))],
     specialTokens,
     ...(typeof eosTokenId === 'number' && { eosTokenId }),
     ...(chatTemplate !== undefined && { chatTemplate }),
   };
+}
+
+/**
+ * Replaces the chat template in a tokenizer and in the files that are exported. A server must also stop at the token
+ * with which the new template ends a turn.
+ */
+export function withChatTemplate(model: string, paths: Paths, own: Tokenizer, chatTemplate: string) {
+  const stopTokenIds = [...new Set([...(own.stopTokenIds ?? []), ...endOfTurn(own, chatTemplate)])];
+  const changed = (file: string, settings: Json) =>
+    `${JSON.stringify({ ...readJson(model, paths, file), ...settings }, null, 2)}\n`;
+  const changedFiles: Record<string, string> = {
+    [templateFile]: chatTemplate,
+    // Readers from before transformers 4.47 look only here.
+    [configFile]: changed(configFile, { chat_template: chatTemplate }),
+    ...(stopTokenIds.length > 0 && { [generationFile]: changed(generationFile, { eos_token_id: stopTokenIds }) }),
+  };
+  return { tokenizer: { ...own, chatTemplate, stopTokenIds }, changedFiles };
+}
+
+/** The special token that follows the assistant's message, if there is one. */
+function endOfTurn(tokenizer: Tokenizer, chatTemplate: string): number[] {
+  const content = '\ufdd0';
+  const messages = ['user', 'assistant'].map((role) => ({ role, content }));
+  try {
+    const after = new ChatTemplate(chatTemplate, tokenizer.specialTokens).render(messages).split(content).at(-1)!;
+    const first = tokenizer.encode(after.trimStart(), { addSpecialTokens: false }).slice(0, 1);
+    return first.filter((id) => sourceOf(tokenizer)!.specials.has(id));
+  } catch {
+    // Rendering the data reports the template's errors, with the row.
+    return [];
+  }
 }
 
 /** `LlamaTokenizer` takes this from its config, whatever tokenizer.json says. */

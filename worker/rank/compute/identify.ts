@@ -46,7 +46,6 @@ export async function identify(
     loss: summarized(request.program.loss),
     monitor: validated ? `${validated.monitor.mode} ${validated.monitor.metric}` : 'none',
   };
-  const decayStart = decayStartOf(learningRate);
   return {
     aspects: Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
     builtin: spec.program.builtin ?? '',
@@ -59,14 +58,15 @@ export async function identify(
       batchSize: request.batchSize,
       accumulationSteps,
       totalUpdates: 0,
-      ...(decayStart !== undefined && { decayStart }),
+      ...decayStartOf(learningRate),
     },
   };
 }
 
-function decayStartOf(rate: LearningRate): number | undefined {
+function decayStartOf(rate: LearningRate): { decayStart?: number; warmupRatio?: number } {
   const endsWithJob = typeof rate === 'object' && typeof rate.decay === 'string' && rate.totalSteps === undefined;
-  return endsWithJob ? (rate.warmupSteps ?? 0) : undefined;
+  if (!endsWithJob) return {};
+  return rate.warmupRatio === undefined ? { decayStart: rate.warmupSteps ?? 0 } : { warmupRatio: rate.warmupRatio };
 }
 
 /** Source code is not shown, since it may hold secrets. */

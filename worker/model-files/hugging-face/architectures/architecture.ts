@@ -33,6 +33,7 @@ export const size = z
 /** Layers and their widths take memory before any weight is read. Llama 3.1 405B has 126 layers. */
 export const depth = size.max(256);
 export const width = size.max(2 ** 15);
+export const positive = z.number().positive();
 export const probability = z.number().min(0).lt(1);
 /** A setting of which only the default is implemented. */
 export const only = (value: string | number | boolean) => z.literal(value).optional();

@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openEngine } from '../../../engine/open.ts';
 import { openTestEngine } from '../../../engine/testing/test-engines.ts';
+import { defaultStorage } from '../../../storage/open-storage.ts';
+import { trainedModel, writeModel } from '../../write-model.ts';
 import { type Case, fineTune, fixture, readSafetensors, relativeError } from '../testing/fine-tune.ts';
 
 const cases: Record<string, Case> = JSON.parse(readFileSync(fixture('../cases.json'), 'utf8'));
@@ -20,7 +22,12 @@ describe('tiny Hugging Face checkpoints', function () {
     const given = cases[name] as Case;
     const wasm = await openEngine('wasm');
     const trainer = engine === 'wasm' ? wasm : await openTestEngine(engine);
-    const { training, ...actual } = await fineTune({ ...given, model: fixture(given.model) }, folder, wasm, trainer);
+    const { training, trained, ...actual } = await fineTune(
+      { ...given, model: fixture(given.model) },
+      folder,
+      wasm,
+      trainer,
+    );
     const expected = await readSafetensors(fixture(`${name}.reference.safetensors`));
     const exported = await readSafetensors(join(folder, `${given.targetModules ? 'adapter_' : ''}model.safetensors`));
     assert.deepEqual(Object.keys({ ...actual, ...exported }).sort(), Object.keys(expected).sort());
@@ -33,13 +40,21 @@ describe('tiny Hugging Face checkpoints', function () {
       const error = relativeError(data, expected[key]?.data);
       assert.ok(error < 3e-4 || key.endsWith('num_batches_tracked'), `${key}: ${error}`);
     }
+    if (given.targetModules) {
+      const merged = join(folder, 'merged');
+      const options = { merge: true, dtype: 'float32' } as const;
+      await writeModel(merged, trainedModel(training.model, trained), ['huggingface'], defaultStorage, options);
+      const { before } = await fineTune({ model: merged, learningRate: 0 }, join(folder, 'unused'), wasm);
+      const error = relativeError(before, expected['after']?.data);
+      assert.ok(error < 1e-4, `merged: ${error}`);
+    }
     return training;
   }
 
   for (const name of Object.keys(cases)) {
     it(`${name}: logits, three AdamW steps and the export match transformers`, () => assertMatches(name, 'wasm'));
 
-    it(`${name}: XLA matches too, with fused attention ${name === 'llama-lora' ? '@native' : '@long'}`, async () => {
+    it(`${name}: XLA matches too, with fused attention ${name === 'llama-lora' || name === 'gemma3-lora' ? '@native' : '@long'}`, async () => {
       const { captured } = await assertMatches(name, 'xla');
       assert.equal(
         captured.nodes.filter(({ kernel }) => kernel === 'Attention').length,

@@ -3,13 +3,14 @@ import type { LayersModel, Tf } from '../../../engine/tf.ts';
 import {
   classToken,
   loraDense,
+  loraEmbedding,
   multiHeadAttention,
   positionEmbedding,
   rmsNormalization,
   tiedOutputHead,
 } from '../../../program/layers.ts';
 import type { WeightMapping } from '../../../program/pretrained.ts';
-import type { LoraTargets } from './lora-targets.ts';
+import type { LoraTargets, ModuleKind } from './lora-targets.ts';
 
 export type Node = ReturnType<Tf['input']>;
 export type Layer = LayersModel['layers'][number];
@@ -23,7 +24,7 @@ const activations = {
   swish: 'swish',
   tanh: 'tanh',
 } as const;
-type Activation = keyof typeof activations;
+export type Activation = keyof typeof activations;
 export const activation = z.enum(Object.keys(activations) as Activation[]);
 
 interface LinearOptions {
@@ -50,7 +51,7 @@ interface ModuleOptions {
 }
 
 /** A layer, or a function that also gives one other inputs. */
-type Module = Layer | ((x: Node) => Node);
+export type Module = Layer | ((x: Node) => Node);
 
 /** Applies layers in order, like `nn.Sequential`. */
 export function sequential(input: Node | Node[], ...layers: Module[]): Node {
@@ -66,24 +67,22 @@ export class Modules {
   readonly tf: Tf;
   readonly weights: WeightMapping[] = [];
   readonly #options: ModuleOptions;
-  readonly #trainable: boolean;
   readonly #initializer: ReturnType<Tf['initializers']['zeros']>;
 
   constructor(tf: Tf, options: ModuleOptions) {
     this.tf = tf;
     this.#options = options;
-    this.#trainable = options.lora === undefined;
     this.#initializer = tf.initializers.randomNormal({ stddev: options.initializerRange });
   }
 
   linear(name: string, units: number, { useBias = true, isConv1D = false }: LinearOptions = {}): Layer {
-    this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed');
-    if (useBias) this.#map(name, { bias: 'bias' });
+    const { treatment, trainable, role } = this.#select(name, 'linear');
+    this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
+    if (useBias) this.#map(name, { bias: 'bias' }, 'same', role);
     const dense = { name, units, useBias, kernelInitializer: this.#initializer };
-    const { lora } = this.#options;
-    if (!lora?.select(name)) return this.tf.layers.dense({ ...dense, trainable: this.#trainable });
+    if (treatment !== 'adapted') return this.tf.layers.dense({ ...dense, trainable });
     this.#mapAdapter(`${name}/`, name);
-    return loraDense({ ...dense, ...lora.options });
+    return loraDense({ ...dense, ...this.#options.lora!.options });
   }
 
   /** A linear layer of a classifier. It is trained in full even with LoRA. */
@@ -93,26 +92,43 @@ export class Modules {
     return this.tf.layers.dense({ name, units, kernelInitializer: this.#initializer });
   }
 
+  /**
+   * If LoRA trains the head or the embedding, PEFT changes one without the other. The head is then a linear layer that
+   * starts as a copy of the embedding.
+   */
   tiedHead(name: string, embedding: Layer, { useBias = false } = {}): Layer {
+    const { lora } = this.#options;
+    const treatments = [lora?.select(embedding.name, 'embedding'), useBias ? undefined : lora?.select(name, 'linear')];
+    if (treatments.some((treatment) => treatment === 'adapted' || treatment === 'saved')) {
+      if (useBias) lora!.refuse(`LoRA cannot train ${embedding.name}, which is tied to ${name}; remove it from lora`);
+      const head = this.linear(name, Number(embedding.getConfig()['inputDim']), { useBias: false });
+      this.weights.find((each) => each.name === `${name}/kernel`)!.tiedTo = `${embedding.name}.weight`;
+      return head;
+    }
     if (useBias) this.#map(name, { bias: 'bias' });
-    return tiedOutputHead({ name, embedding, useBias, trainable: this.#trainable });
+    return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
   }
 
   attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
-    const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true } = options;
+    const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true, useOutputBias = useBias } = options;
     const { lora, positions, attentionDropout: dropout = options.dropout } = this.#options;
     const inputs = 'qkv' in projections ? [projections.qkv] : [projections.q, projections.k, projections.v];
     const units = [numHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
-    const map = (weight: string, key: string, layout: WeightMapping['layout']) => {
+    const mapInputs = (weight: string, key: string, layout: WeightMapping['layout']) => {
       const keys = inputs.map((module) => `${name}.${module}.${key}`);
       const parts = keys.length > 1 && { units };
       this.weights.push({ name: `${name}/qkv_${weight}`, keys, ...parts, layout, role: 'backbone' });
-      this.#map(name, { [`output_${weight}`]: `${projections.output}.${key}` }, layout);
     };
-    map('kernel', 'weight', isConv1D ? 'same' : 'transposed');
-    if (useBias) map('bias', 'bias', 'same');
+    const layout = isConv1D ? 'same' : 'transposed';
+    mapInputs('kernel', 'weight', layout);
+    this.#map(name, { output_kernel: `${projections.output}.weight` }, layout);
+    if (useBias) mapInputs('bias', 'bias', 'same');
+    if (useOutputBias) this.#map(name, { output_bias: `${projections.output}.bias` });
+    if (options.qkNorm) this.#map(name, { q_gamma: 'q_norm.weight', k_gamma: 'k_norm.weight' });
 
-    const adapted = Object.entries(projections).filter(([, module]) => lora?.select(`${name}.${module}`));
+    const adapted = Object.entries(projections).filter(
+      ([, module]) => lora?.select(`${name}.${module}`, 'attention') === 'adapted',
+    );
     for (const [projection, module] of adapted) this.#mapAdapter(`${name}/${projection}_`, `${name}.${module}`);
     const targets = adapted.map(([projection]) => projection as keyof typeof projections);
     const adapters = lora && { lora: { ...lora.options, targets } };
@@ -122,9 +138,13 @@ export class Modules {
   }
 
   embedding(name: string, inputDim: number, outputDim: number): Layer {
-    this.#map(name, { embeddings: 'weight' });
-    const options = { embeddingsInitializer: this.#initializer, trainable: this.#trainable };
-    return this.tf.layers.embedding({ name, inputDim, outputDim, ...options });
+    const { treatment, trainable, role } = this.#select(name, 'embedding');
+    this.#map(name, { embeddings: 'weight' }, 'same', role);
+    const options = { name, inputDim, outputDim, embeddingsInitializer: this.#initializer };
+    if (treatment !== 'adapted') return this.tf.layers.embedding({ ...options, trainable });
+    this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
+    const { rank, alpha } = this.#options.lora!.options;
+    return loraEmbedding({ ...options, rank, alpha });
   }
 
   /**
@@ -163,13 +183,15 @@ export class Modules {
   }
 
   layerNorm(name: string, epsilon: number): Layer {
-    this.#map(name, { gamma: 'weight', beta: 'bias' });
-    return this.tf.layers.layerNormalization({ name, epsilon, trainable: this.#trainable });
+    const { trainable, role } = this.#select(name, 'other');
+    this.#map(name, { gamma: 'weight', beta: 'bias' }, 'same', role);
+    return this.tf.layers.layerNormalization({ name, epsilon, trainable });
   }
 
-  rmsNorm(name: string, epsilon: number): Layer {
-    this.#map(name, { gamma: 'weight' });
-    return rmsNormalization({ name, epsilon, trainable: this.#trainable });
+  rmsNorm(name: string, options: { epsilon: number; zeroCentered?: boolean }): Layer {
+    const { trainable, role } = this.#select(name, 'other');
+    this.#map(name, { gamma: 'weight' }, 'same', role);
+    return rmsNormalization({ ...options, name, trainable });
   }
 
   activation(name: Activation): Layer {
@@ -189,6 +211,16 @@ export class Modules {
     return this.add(x, sequential(x, ...layers));
   }
 
+  get #trainable(): boolean {
+    return this.#options.lora === undefined;
+  }
+
+  #select(module: string, kind: ModuleKind) {
+    const treatment = this.#options.lora?.select(module, kind);
+    const isSaved = treatment === 'saved';
+    return { treatment, trainable: this.#trainable || isSaved, role: isSaved ? 'saved' : 'backbone' } as const;
+  }
+
   #map(
     module: string,
     keys: Readonly<Record<string, string>>,
@@ -199,8 +231,16 @@ export class Modules {
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
   }
 
-  #mapAdapter(prefix: string, module: string): void {
-    for (const [weight, key] of Object.entries({ lora_a: 'lora_A.weight', lora_b: 'lora_B.weight' }))
-      this.weights.push({ name: prefix + weight, keys: [`${module}.${key}`], layout: 'transposed', role: 'adapter' });
+  #mapAdapter(prefix: string, module: string, [a, b] = ['lora_A.weight', 'lora_B.weight']): void {
+    for (const [weight, key] of Object.entries({ lora_a: a, lora_b: b })) {
+      const keys = [`${module}.${key}`];
+      this.weights.push({
+        name: prefix + weight,
+        keys,
+        layout: 'transposed',
+        role: 'adapter',
+        adapts: `${module}.weight`,
+      });
+    }
   }
 }

@@ -33,6 +33,8 @@ const isWeights = (name: string) => name.endsWith('.safetensors');
 /** All files but the weights are read into memory, and most are stored in every checkpoint. */
 export function maxBytesOf(name: string): number {
   if (isWeights(name)) return Infinity;
+  // Gemma's has 4.5 MiB.
+  if (name === 'tokenizer.model') return 8 << 20;
   return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
 }
 

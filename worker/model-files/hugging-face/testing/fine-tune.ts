@@ -24,6 +24,9 @@ export interface Case {
   model: string;
   learningRate: number;
   targetModules?: 'all-linear' | string[];
+  modulesToSave?: string[];
+  /** Adds a cosine schedule, and weight decay as in the Trainer. */
+  recipe?: boolean;
 }
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
@@ -38,7 +41,7 @@ export async function start(program: TrainingProgram, engine: Engine, parameters
 
 /** Trains for three steps like reference.py, and exports to `folder`. `eager` computes the logits. */
 export async function fineTune(
-  { model, learningRate, targetModules }: Case,
+  { model, learningRate, targetModules, modulesToSave, recipe }: Case,
   folder: string,
   eager: Engine,
   engine = eager,
@@ -48,21 +51,31 @@ export async function fineTune(
   const { build } = await fromPretrained(model, { config: Object.fromEntries(rates.map((key) => [key, 0])) });
   const { inputs, y } = batchOf(config);
   const program: TrainingProgram = {
-    model: (tf) => build(tf, { sequenceLength: 8, lora: targetModules && { rank: 2, alpha: 4, targetModules } }),
+    model: (tf) =>
+      build(tf, { sequenceLength: 8, lora: targetModules && { rank: 2, alpha: 4, targetModules, modulesToSave } }),
     loss: 'sparseSoftmaxCrossEntropy',
-    optimizer: () => ({ kind: 'adamw', learningRate, epsilon: 1e-5 }),
+    optimizer: () => ({
+      kind: 'adamw',
+      learningRate,
+      epsilon: 1e-5,
+      ...(recipe && {
+        learningRate: { peak: learningRate, decay: 'cosine' },
+        weightDecay: { rate: 2, except: 'vectors' },
+      }),
+    }),
     *data() {
       for (;;) yield { x: inputs['x'] ?? inputs, y };
     },
   };
   const { training, state } = await start(program, engine);
-  for (const { name, data } of state.tensors) if (name.endsWith('lora_a')) data.set(sines(data.length, 0.1));
+  for (const { name, data } of state.tensors)
+    if (/lora_a$|embed_tokens\/lora_b$/.test(name)) data.set(sines(data.length, 0.1));
   const before = await logitsOf(training, state, { ...inputs, y }, eager);
   const result = await trainSingleRank(training, { state, steps: 3 });
   const trained = { ...state, ...result.finished.state };
   await writeModel(folder, trainedModel(training.model, trained), ['huggingface'], defaultStorage);
   const losses = Float32Array.from(postedOf(result, 'step'), ({ loss }) => loss as number);
-  return { before, losses, after: await logitsOf(training, trained, { ...inputs, y }, eager), training };
+  return { before, losses, after: await logitsOf(training, trained, { ...inputs, y }, eager), training, trained };
 }
 
 type Feeds = Record<string, Float32Array | Int32Array>;

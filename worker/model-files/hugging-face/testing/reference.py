@@ -57,10 +57,11 @@ def fine_tune(case):
     model, _ = load(case["model"])
     if "targetModules" in case:
         heads = [name for name, _ in model.named_modules() if name in ("bert.pooler.dense", "classifier")]
-        lora = peft.LoraConfig(r=2, lora_alpha=4, target_modules=case["targetModules"], modules_to_save=heads or None)
+        saved = heads or case.get("modulesToSave")
+        lora = peft.LoraConfig(r=2, lora_alpha=4, target_modules=case["targetModules"], modules_to_save=saved)
         model = peft.get_peft_model(model, lora)
         for name, weight in model.named_parameters():
-            if "lora_A" in name:
+            if "lora_A" in name or "lora_embedding" in name:
                 weight.data.copy_(0.1 * sines(*weight.T.shape).T)
     before = logits_of(model)
     for module in model.modules():
@@ -68,12 +69,19 @@ def fine_tune(case):
             module.train().register_forward_hook(remove_bessel_correction)
     inputs, labels = batch_of(model.config)
     optimizer = torch.optim.AdamW(model.parameters(), lr=case["learningRate"], eps=1e-5)
+    schedule = transformers.get_constant_schedule(optimizer)
+    if case.get("recipe"):
+        decayed = transformers.Trainer.get_decay_parameter_names(None, model)
+        groups = [{"params": [weight], "weight_decay": 2.0 * (name in decayed)} for name, weight in model.named_parameters()]
+        optimizer = torch.optim.AdamW(groups, lr=case["learningRate"], eps=1e-5)
+        schedule = transformers.get_cosine_schedule_with_warmup(optimizer, 0, 3)
     losses = []
     for _ in range(3):
         loss = torch.nn.functional.cross_entropy(model(**inputs).logits.flatten(0, -2), labels.flatten())
         optimizer.zero_grad()
         loss.backward()
         optimizer.step()
+        schedule.step()
         losses.append(loss.item())
     return model, {"before": before, "losses": torch.tensor(losses), "after": logits_of(model)}
 
@@ -84,7 +92,7 @@ def compare(case, export, output):
     if "targetModules" in case:
         config = transformers.AutoConfig.from_pretrained(f"{export}/base_config.json")
         model = peft.PeftModel.from_pretrained(load(case["model"], config=config)[0], export)
-        assert set(peft.get_peft_model_state_dict(model)) == set(load_file(f"{export}/adapter_model.safetensors"))
+        assert set(peft.get_peft_model_state_dict(model, save_embedding_layers=False)) == set(load_file(f"{export}/adapter_model.safetensors"))
     else:
         model, problems = load(export)
         assert not any(problems.values()), problems
@@ -106,7 +114,7 @@ def tiny_models():
     resnet = {"embedding_size": 4, "depths": [2, 1], "image_size": 16, "num_labels": 3}
     llama = t.LlamaConfig(**sizes, **text, num_key_value_heads=1, tie_word_embeddings=True)
     vit = t.ViTConfig(**sizes, image_size=16, patch_size=4, num_labels=3)
-    return {
+    yield from {
         "gpt2": t.GPT2LMHeadModel(t.GPT2Config(n_embd=8, n_inner=12, n_layer=2, n_head=2, **text)),
         "llama": t.LlamaForCausalLM(llama),
         "llama3": t.LlamaForCausalLM(t.LlamaConfig(**sizes, **text, **llama3, num_key_value_heads=1)).bfloat16(),
@@ -115,14 +123,24 @@ def tiny_models():
         "vit": t.ViTForImageClassification(vit),
         "resnet": t.ResNetForImageClassification(t.ResNetConfig(**resnet, hidden_sizes=[8, 16])),
         "resnet-basic": t.ResNetForImageClassification(t.ResNetConfig(**resnet, hidden_sizes=[4, 6], layer_type="basic")),
-    }
+    }.items()
+    decoder = sizes | text | {"num_key_value_heads": 1, "sliding_window": 3}
+    windowed = {"use_sliding_window": True, "max_window_layers": 1}
+    yarn = {"rope_type": "yarn", "rope_theta": 20.0, "factor": 4.0, "original_max_position_embeddings": 64, "beta_fast": 8}
+    gemma = {"head_dim": 8, "query_pre_attn_scalar": 5, "sliding_window_pattern": 2, "rope_local_base_freq": 10.0}
+    linear = {"rope_theta": 100.0, "rope_scaling": {"rope_type": "linear", "factor": 2.0}}
+    qwen3 = {"head_dim": 12, "rope_parameters": yarn, "max_position_embeddings": 256, "tie_word_embeddings": True}
+    yield "qwen2", t.Qwen2ForCausalLM(t.Qwen2Config(**decoder, **windowed))
+    yield "qwen3", t.Qwen3ForCausalLM(t.Qwen3Config(**decoder | qwen3)).bfloat16()
+    yield "mistral", t.MistralForCausalLM(t.MistralConfig(**decoder)).half()
+    yield "gemma3", t.Gemma3ForCausalLM(t.Gemma3TextConfig(**decoder, **gemma, **linear))
 
 
 def fixtures():
     root = Path(__file__).parent / "fixtures"
     shutil.rmtree(root, ignore_errors=True)
     torch.manual_seed(0)
-    for name, model in tiny_models().items():
+    for name, model in tiny_models():
         # Biases of 0 and scales of 1 would hide a swapped weight.
         for weight in model.state_dict().values():
             if weight.is_floating_point():
@@ -144,7 +162,7 @@ def fixtures():
     (root / "completions.json").write_text(json.dumps([complete("hello"), complete("a cat is")]) + "\n")
     for name, case in json.loads((root.parent / "cases.json").read_text()).items():
         model, reference = fine_tune(case | {"model": root / case["model"]})
-        model.save_pretrained(root / "trained")
+        model.save_pretrained(root / "trained", **({"save_embedding_layers": False} if "targetModules" in case else {}))
         (weights,) = (root / "trained").glob("*.safetensors")
         saved = {key: value.float() for key, value in load_file(weights).items()}
         save_file(reference | saved, root / f"{name}.reference.safetensors")
