@@ -14,8 +14,10 @@ export interface Partition {
 
 /** More segments overlap more communication and save more memory, but each costs a launch and prevents some fusion. */
 const maxForwardSegments = 8;
-/** In the units of `nodeCost`. With less work per segment, the GPU would wait for the host. */
-const minSegmentCost = 1e9;
+/** In the units of `nodeCost`. With less work per segment, a GPU would wait for the host. */
+const minGpuSegmentCost = 1e9;
+/** A CPU is slower by about this factor, so a much smaller model has communication worth overlapping. */
+export const cpuSlowdown = 20;
 /** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */
 const maxLiveValues = 8;
 /** A longer segment would hand hundreds of buffers to its backward segment, so it becomes part of the middle one. */
@@ -51,8 +53,8 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
 }
 
 /** The number of forward segments that suits the cost of a graph. */
-export function segmentCount(graph: Graph): number {
-  return Math.max(1, Math.min(maxForwardSegments, Math.floor(forwardCost(graph) / minSegmentCost)));
+export function segmentCount(graph: Graph, slowdown = 1): number {
+  return Math.max(1, Math.min(maxForwardSegments, Math.floor((slowdown * forwardCost(graph)) / minGpuSegmentCost)));
 }
 
 function forwardCost(graph: Graph): number {

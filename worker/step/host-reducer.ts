@@ -1,7 +1,7 @@
 import type { AllReduce } from '../communication/all-reduce.ts';
 import { monotonicMs, type Transfer } from '../communication/transfer-times.ts';
 import type { Engine } from '../engine/engine.ts';
-import { elementsOf, type Handle } from '../engine/tensor.ts';
+import type { Handle } from '../engine/tensor.ts';
 import type { StepClock } from '../timeline/recorder.ts';
 import type { BucketRegion, GradientReducer } from './gradient-reducer.ts';
 
@@ -49,13 +49,11 @@ export class HostReducer implements GradientReducer {
   }
 
   copyBack(buckets: readonly number[], buffer: Handle): void {
-    const data = new Float32Array(elementsOf(buffer.shape));
-    let offset = 0;
+    let first = 0;
     for (const reduced of buckets.map((bucket) => this.#allReduce.reduced(bucket))) {
-      data.set(reduced, offset);
-      offset += reduced.length;
+      this.#engine.compiler?.writeRange(buffer, first, reduced);
+      first += reduced.length;
     }
-    this.#engine.compiler?.overwrite(buffer, data);
   }
 
   submitCounts(bucket: number, counts: Float32Array): void {

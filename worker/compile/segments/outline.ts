@@ -1,7 +1,7 @@
 import { segmentKernel } from '../../engine/compiler.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
-import { type Partition, partition, segmentCount } from '../../graph/partition.ts';
+import { cpuSlowdown, type Partition, partition, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
 import { compiledCosts, stepTiming, type Timing, totalTime } from '../recomputation/costs.ts';
 import { selectRecomputed } from '../recomputation/select.ts';
@@ -31,8 +31,8 @@ function rewrite(captured: Graph): Graph {
   return rewritten.get(captured) as Graph;
 }
 
-export function defaultForwardSegments(captured: Graph): number {
-  return segmentCount(rewrite(captured));
+export function defaultForwardSegments(captured: Graph, reducesOnCpu: boolean): number {
+  return segmentCount(rewrite(captured), reducesOnCpu ? cpuSlowdown : 1);
 }
 
 /** Moves the nodes of a captured graph into segments, and collects those as the nodes of a new graph. */

@@ -59,6 +59,7 @@ export class XlaEngine implements Engine {
       reserve: (bytes) => client.reserve(bytes),
       pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),
+      writeRange: (handle, first, data) => client.writeRange(bufferOf(handle).id, 4 * first, data),
       overwrite: (handle, data) => this.#replace(bufferOf(handle), this.#upload(data, bufferOf(handle))),
     };
   }
@@ -122,7 +123,8 @@ export class XlaEngine implements Engine {
       throw new EngineError('kernelFailed', `cannot send float32 elements ${first} to ${end} of ${tensor}`);
     }
     if (type === 'f32' && target.length === elements) return this.#client.download(id, target);
-    target.set(this.read(handle).subarray(first, end));
+    if (type === 'f32' && this.#client.platform === 'cpu') this.#client.readRange(id, 4 * first, target);
+    else target.set(this.read(handle).subarray(first, end));
     return 0;
   }
 

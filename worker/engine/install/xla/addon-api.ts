@@ -47,6 +47,8 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   upload(data: Uint8Array, type: ElementType, shape: readonly number[]): number;
   view(address: number, type: ElementType, shape: readonly number[]): number;
   download(buffer: number, target: Uint8Array): number;
+  readRange(buffer: number, offsetBytes: number, target: Uint8Array): void;
+  writeRange(buffer: number, offsetBytes: number, data: Uint8Array): void;
   arrived(transfer: number): boolean;
   wait(transfer: number): void;
   destroy(buffer: number): void;

@@ -102,6 +102,14 @@ export class AddonClient implements PjrtClient {
     return transfer;
   }
 
+  readRange(buffer: BufferId, offsetBytes: number, target: ArrayBufferView): void {
+    attempt('XLA execution', () => this.native.readRange(buffer, offsetBytes, bytesOf(target)));
+  }
+
+  writeRange(buffer: BufferId, offsetBytes: number, data: ArrayBufferView): void {
+    attempt('XLA execution', () => this.native.writeRange(buffer, offsetBytes, bytesOf(data)));
+  }
+
   arrived(transfer: Transfer): boolean {
     if (this.#targets.has(transfer) && !attempt('download', () => this.native.arrived(transfer))) return false;
     this.wait(transfer);

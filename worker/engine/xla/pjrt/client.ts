@@ -42,6 +42,10 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   upload(data: ArrayBufferView, type: TensorType): BufferId;
   /** Starts copying the whole buffer, which may be destroyed or donated at once. `target` may be shared memory. */
   download(buffer: BufferId, target: ArrayBufferView): Transfer;
+  /** Copies part of a buffer on the CPU, after all executions. */
+  readRange(buffer: BufferId, offsetBytes: number, target: ArrayBufferView): void;
+  /** Overwrites part of a buffer on the CPU in place, after all executions. */
+  writeRange(buffer: BufferId, offsetBytes: number, data: ArrayBufferView): void;
   /** True for 0 and for a transfer that was awaited. */
   arrived(transfer: Transfer): boolean;
   /** Blocks until `target` is filled. Throws the error of any execution that the buffer depends on. */

@@ -1,4 +1,6 @@
 // Implements NativeClient of install/xla/addon-api.ts.
+#include <algorithm>
+
 #include "node/call.h"
 #include "pjrt/stream_probe.h"
 
@@ -38,6 +40,14 @@ void AddBufferCalls(const Exports& exports) {
     return call.client().View(reinterpret_cast<void*>(call.integer(0)), BufferTypeAt(call, 1));
   });
   exports.Add("download", [](Call call) { return call.client().Download(call.integer(0), call.span(1)); });
+  exports.Add("readRange", [](Call call) {
+    const auto target = call.span(2);
+    std::ranges::copy(call.client().HostRange(call.integer(0), call.integer(1), target.size()), target.begin());
+  });
+  exports.Add("writeRange", [](Call call) {
+    const auto data = call.span(2);
+    std::ranges::copy(data, call.client().HostRange(call.integer(0), call.integer(1), data.size()).begin());
+  });
   exports.Add("arrived", [](Call call) { return call.client().Arrived(call.integer(0)); });
   exports.Add("wait", [](Call call) { call.client().Wait(call.integer(0)); });
   exports.Add("awaitReady", [](Call call) { call.client().AwaitReady(call.integer(0)); });

@@ -124,6 +124,15 @@ void* Client::Address(Id id) {
   return PJRT_CALL(plugin, Buffer_OpaqueDeviceMemoryDataPointer, .buffer = buffer).device_memory_ptr;
 }
 
+std::span<char> Client::HostRange(Id id, size_t offset, size_t bytes) {
+  if (plugin.is_gpu) ThrowInvalidArgument("the buffer is not in host memory");
+  const size_t size =
+      PJRT_CALL(plugin, Buffer_OnDeviceSizeInBytes, .buffer = Lookup(buffers_, id, "buffer")).on_device_size_in_bytes;
+  if (offset > size || bytes > size - offset) ThrowInvalidArgument("the range exceeds the buffer");
+  Synchronize();
+  return {static_cast<char*>(Address(id)) + offset, bytes};
+}
+
 void Client::AwaitReady(Id buffer) {
   Event(plugin, PJRT_CALL(plugin, Buffer_ReadyEvent, .buffer = Lookup(buffers_, buffer, "buffer")).event).Await();
 }

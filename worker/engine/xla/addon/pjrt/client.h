@@ -51,6 +51,8 @@ class Client {
   void AwaitReady(Id buffer);
   void Destroy(Id buffer);
   void* Address(Id buffer);
+  // Part of a CPU buffer's memory, once no execution uses it.
+  std::span<char> HostRange(Id buffer, size_t offset, size_t bytes);
 
   PJRT_Device_MemoryStats_Args MemoryStats() const;
   // Allocates and frees one buffer, whose memory stays in the allocator's pool.
