@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { failureClass } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
 import { installProblem } from '../../worker/engine/install/installed.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
+import { configure, inNamespaces } from '../faults/namespaces.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { type Completed, complete, exitsOf, outputs, programNamed } from './outcomes.ts';
 import { isAlive, rankPids } from './rank-processes.ts';
@@ -276,6 +278,32 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
     console.log(`      loss ${actual} on 2 × 2 ranks, ${expected} on one; ${JSON.stringify(network)}`);
     assert.ok(Math.abs(actual / expected - 1) < 0.01);
   });
+
+  it(
+    'end the attempt and name a rank if their link is cut, and resume once it is back',
+    inNamespaces(async () => {
+      // Only NCCL uses this interface, as with a separate fabric. CPUs have only one network.
+      const address = 'address add 10.9.0.1/32 dev fabric';
+      configure('ip link add fabric up type veth peer name other', 'ip link set other up', `ip ${address}`);
+      const [cut, repair] = isDryRun
+        ? ['tc qdisc add dev lo root pfifo limit 0', 'tc qdisc del dev lo root']
+        : [`ip ${address.replace('add 1', 'del 1')}`, `ip ${address}`];
+      const envByWorker = ['a', 'b'].map((node) => ({ NCCL_HOSTID: node, NCCL_SOCKET_IFNAME: '=fabric' }));
+      const limits = { timeoutSeconds: 8, heartbeatTimeoutSeconds: 8 };
+      const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 4, envByWorker };
+      const workers = rig.start({ ...job, steps: long.steps!, parameters: long.parameters! });
+      await workers[0]!.waitForOutput(/wrote .*step-/);
+      configure(cut);
+      for (const { code, termination } of await Promise.all(workers.map(({ ended }) => ended))) {
+        assert.match(failureClass(code!), /peerLost|allReduceTimeout|networkFailed/, outputs(workers));
+        assert.match(termination?.message ?? '', /rank \d/);
+      }
+      configure(repair);
+      const saved = Number(/step-(\d+)/.exec(rig.checkpoints().at(-1)!)![1]);
+      const resumed = await complete(rig, { ...job, attempt: 2, steps: saved + 5 });
+      assert.match(resumed.workers[0]!.output, new RegExp(`from step ${saved} `));
+    }),
+  );
 });
 
 describe('after a fault, ranks that share a GPU @gpu', function () {

@@ -256,7 +256,13 @@ function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean
   }
   return {
     recomputation: unlessFixed(request.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
-    forwardSegments: unlessFixed(request.forwardSegments, doubling(defaultForwardSegments(graph, canShard && target.compiler?.settings.device === 'cpu'), maxForwardSegments)),
+    forwardSegments: unlessFixed(
+      request.forwardSegments,
+      doubling(
+        defaultForwardSegments(graph, canShard && target.compiler?.settings.device === 'cpu'),
+        maxForwardSegments,
+      ),
+    ),
     lossChunks: unlessFixed(request.lossChunks, doubling(1, maxParts)),
     microBatches: unlessFixed(request.microBatches, divisors),
     shardOptimizer: canShard ? unlessFixed(request.shardOptimizer, [false, true]) : [false],

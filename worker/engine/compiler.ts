@@ -48,7 +48,7 @@ export interface Compiler {
   pin(memory: Uint8Array): void;
   /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
   allocateGradients(types: readonly TensorType[]): Handle[];
-  /** On the CPU, overwrites a float32 buffer from element `first` on, with what was all-reduced on the host. */
+  /** On the CPU, overwrites a buffer of floats from element `first` on, with what was all-reduced on the host. */
   writeRange(buffer: Handle, first: number, data: Float32Array): void;
   /** Replaces the contents of a buffer. */
   overwrite(buffer: Handle, data: Float32Array): void;

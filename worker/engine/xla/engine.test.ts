@@ -42,6 +42,18 @@ describe('xla engine @native', () => {
   describe('contract', () =>
     engineContract(async () => withCompiledUpdates(await openTestEngine('xla')), { updatesSlices: false }));
 
+  for (const type of ['f32', 'bf16'] as const)
+    it(`reads and overwrites ranges of a ${type} buffer on the CPU, and nothing beyond it`, async () => {
+      const engine = await openTestEngine('xla', { device: 'cpu' });
+      const buffer = engine.upload(Float32Array.of(1, 2, 3, 4), [4], 'float32', type);
+      engine.compiler!.writeRange(buffer, 2, Float32Array.of(7));
+      const part = new Float32Array(3);
+      engine.send(buffer, part, 1);
+      assert.deepEqual(part, Float32Array.of(2, 7, 4));
+      assert.throws(() => engine.compiler!.writeRange(buffer, 2, part), /the range exceeds the buffer/);
+      engine.dispose();
+    });
+
   it('generates the same uniform numbers as the host', async () => {
     const engine = await openTestEngine('xla');
     const uniform = { key: [0xfedc_ba98, 7], min: 0, width: 1 } as const;

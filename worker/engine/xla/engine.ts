@@ -1,6 +1,13 @@
 import { ByteMeter } from '../byte-meter.ts';
 import { type Compiler, computationOf, segmentKernel } from '../compiler.ts';
-import { type Computation, type ElementType, elementTypes, type TensorType, tensorBytes } from '../computation.ts';
+import {
+  type Computation,
+  type ElementType,
+  elementBytes,
+  elementTypes,
+  type TensorType,
+  tensorBytes,
+} from '../computation.ts';
 import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
@@ -59,7 +66,10 @@ export class XlaEngine implements Engine {
       reserve: (bytes) => client.reserve(bytes),
       pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),
-      writeRange: (handle, first, data) => client.writeRange(bufferOf(handle).id, 4 * first, data),
+      writeRange: (handle, first, data) => {
+        const { id, type } = bufferOf(handle);
+        client.writeRange(id, elementBytes[type] * first, type === 'bf16' ? toBfloat16(data) : data);
+      },
       overwrite: (handle, data) => this.#replace(bufferOf(handle), this.#upload(data, bufferOf(handle))),
     };
   }
@@ -123,8 +133,13 @@ export class XlaEngine implements Engine {
       throw new EngineError('kernelFailed', `cannot send float32 elements ${first} to ${end} of ${tensor}`);
     }
     if (type === 'f32' && target.length === elements) return this.#client.download(id, target);
-    if (type === 'f32' && this.#client.platform === 'cpu') this.#client.readRange(id, 4 * first, target);
-    else target.set(this.read(handle).subarray(first, end));
+    if (this.#client.platform !== 'cpu' || type === 'ui8') target.set(this.read(handle).subarray(first, end));
+    else if (type === 'f32') this.#client.readRange(id, 4 * first, target);
+    else {
+      const halves = new Uint16Array(target.length);
+      this.#client.readRange(id, 2 * first, halves);
+      target.set(fromBfloat16(halves));
+    }
     return 0;
   }
 
