@@ -45,8 +45,8 @@ describe('a tensor above 4 GiB @long', function () {
     await restores(() => readNewest(folder.path, { jobUid: 'job', initial: state, steps: 1 }, storage));
 
     await writeModel(folder.path, (await readModel(file, storage)).model, ['safetensors'], storage);
-    const command = `tail -c ${data.byteLength} model.safetensors | openssl sha256 -r`;
-    assert.equal(execFileSync('sh', ['-c', command], { cwd: folder.path }).toString('utf8', 0, 64), digests[0]);
+    const command = `tail -c ${data.byteLength} model.safetensors | split -b 8M --filter 'openssl sha256 -r | head -c 64'`;
+    assert.equal(execFileSync('sh', ['-c', command], { cwd: folder.path }).toString(), digests[0]);
     await restores(async () => readTensor((await readWeights('model.safetensors', folder.path))[0]!, data));
 
     const engine = await openEngine('xla');

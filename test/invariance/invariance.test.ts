@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import * as fc from 'fast-check';
-import { withoutSlots } from '../../worker/checkpoint/state-buffer.ts';
+import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import type { EngineName } from '../../worker/engine/engine.ts';
 import { aggregateMetrics } from '../../worker/membership/aggregate.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
@@ -11,6 +11,18 @@ import type { Job, RankResult } from './rank-thread.ts';
 
 const threads: Worker[] = [];
 let jobs = 0;
+
+/** The whole state, from what each rank holds. Replicas must be identical. */
+function joined(states: readonly TrainingState[]): TrainingState {
+  const tensors = states[0]!.tensors.map(({ name, shape, shard }, at) => {
+    const held = states.map((state) => state.tensors[at]!.data);
+    const count = shard?.count ?? 1;
+    for (const [rank, data] of held.entries()) assert.deepEqual(data, held[rank % count]);
+    return { name, shape, data: Float32Array.from(held.slice(0, count).flatMap((data) => [...data])) };
+  });
+  for (const other of states) assert.deepEqual({ ...other, tensors }, { ...states[0], tensors });
+  return { ...states[0]!, tensors };
+}
 
 async function train(job: Job) {
   const id = jobs++;
@@ -22,9 +34,10 @@ async function train(job: Job) {
       return result;
     }),
   );
-  const [{ state, checkpoints, losses, warnings, collectives }] = results as [RankResult];
-  const replicated = job.step?.shardOptimizer ? { ...state, tensors: withoutSlots(state.tensors) } : state;
-  for (const other of results.slice(1)) assert.deepEqual(other.state, replicated);
+  const [{ losses, warnings, collectives }] = results as [RankResult];
+  const state = joined(results.map((each) => each.state));
+  const savers = results.filter((each) => each.checkpoints.length > 0);
+  const checkpoints = results[0]!.checkpoints.map((_, at) => joined(savers.map((each) => each.checkpoints[at]!)));
   return {
     state,
     checkpoints,

@@ -1,8 +1,10 @@
+import path from 'node:path';
 import { joinLocation } from '../storage/location.ts';
 import type { Content, Storage } from '../storage/storage.ts';
 import { storageError } from '../storage/storage-error.ts';
-import { modifiedMs, openFile, readBytes, withFile } from './file.ts';
+import { modifiedMs, openFile, type ReadableFile, readBytes, withFile } from './file.ts';
 import { type AttemptLocation, attemptDirectory, bestName, listAttempts, throwIfFenced } from './job-directory.ts';
+import { removeOrphans } from './shard-files.ts';
 import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
 
@@ -22,8 +24,9 @@ export async function writeBest(content: Content, options: Omit<WriteOptions, 'k
   }
   for (const other of await listAttempts(options, storage).catch(() => [])) {
     const isEarlier = other < attempt || later.has(other);
-    const file = joinLocation(attemptDirectory({ ...options, attempt: other }), bestName);
-    if (isEarlier) await storage.remove(file).catch(() => {});
+    const directory = attemptDirectory({ ...options, attempt: other });
+    if (isEarlier) await storage.remove(joinLocation(directory, bestName)).catch(() => {});
+    if (isEarlier || other === attempt) await removeOrphans(directory, storage).catch(() => {});
   }
 }
 
@@ -53,12 +56,26 @@ export async function inspectBestModel(
 
 const copyBytes = 8 << 20;
 
-/** Makes the best model of another job that of this one, with bounded memory. Throws StorageError. */
+/** Makes another job's best model, or a checkpoint, the best model of this job. Throws StorageError. */
 export async function copyBest(file: string, options: Omit<WriteOptions, 'keep'>): Promise<void> {
-  const source = await openFile(file, options.storage);
+  const { storage } = options;
+  const source = await openFile(file, storage);
   if (!source.ok) return;
-  await writeBest(async function* () {
+  const [layout, directory] = [await readLayout(source), attemptDirectory(options)];
+  const shards = layout.ok && path.dirname(file) !== directory ? (layout.value.shards ?? []) : [];
+  for (const { name } of shards) {
+    const shard = await openFile(joinLocation(file, '..', name), storage);
+    if (!shard.ok) return;
+    await storage.write(joinLocation(directory, name), contentOf(shard)).catch((cause: unknown) => {
+      throw storageError(directory, 'write the best model', cause);
+    });
+  }
+  await writeBest(contentOf(source), options);
+}
+
+function contentOf(source: ReadableFile): Content {
+  return async function* chunks() {
     for (let at = 0; at < source.bytes; at += copyBytes)
       yield await readBytes(source, at, Math.min(copyBytes, source.bytes - at));
-  }, options);
+  };
 }

@@ -1,12 +1,14 @@
 import { createHash } from 'node:crypto';
 import type { StateTensor } from '../graph/saved-model.ts';
+import { shardDigest } from './format.ts';
+import { replicated, sharded } from './shards.ts';
 import { countersOf, type TrainingState } from './state.ts';
 import { allTensors, withoutSlots } from './state-buffer.ts';
 import { runTasks } from './tasks/pool.ts';
 
 /** States with equal digests are bitwise identical. */
 export interface StateDigests {
-  /** sha256 of every tensor, in order. The frozen weights come last. */
+  /** See {@link digestTensors}. The frozen weights come last. */
   tensors: readonly string[];
   /** Covers the counters and all tensors. Ranks compare it during rendezvous. */
   state: string;
@@ -14,7 +16,7 @@ export interface StateDigests {
   weights: string;
 }
 
-/** sha256 of each tensor's bytes, in hexadecimal. */
+/** For each tensor, the sha256 of each of its blocks, in hexadecimal and concatenated. */
 export function digestTensors(tensors: readonly StateTensor[]): Promise<string[]> {
   return runTasks(tensors, () => ({ kind: 'sha256' }));
 }
@@ -31,9 +33,26 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
   };
 }
 
-/** {@link StateDigests.weights}, without hashing the rest of the state. */
-export async function digestWeights({ step, tensors }: TrainingState): Promise<string> {
-  return (await digestState({ step, tensors: withoutSlots(tensors) })).weights;
+/** Covers the shards among `tensors`. See {@link shardDigest}. */
+export async function digestShards(tensors: readonly StateTensor[]): Promise<string> {
+  return shardDigest(sharded(tensors), await digestTensors(sharded(tensors)));
+}
+
+/**
+ * {@link StateDigests.weights}, without hashing the rest of the state. If weights are sharded, it also depends on the
+ * number of shards, and differs on a rank whose shards differ from those of its replicas.
+ * @param gather returns the {@link digestShards} of the trained weights of every rank, given that of this one
+ */
+export async function digestWeights(
+  { step, tensors }: TrainingState,
+  gather = async (own: string): Promise<readonly string[]> => [own],
+): Promise<string> {
+  const variables = withoutSlots(tensors);
+  const { weights } = await digestState({ step, tensors: replicated(variables) });
+  const shard = sharded(variables)[0]?.shard;
+  if (shard === undefined) return weights;
+  const own = await digestShards(variables);
+  return sha256([weights, ...(await gather(own)).slice(0, shard.count).with(shard.index, own)]);
 }
 
 function line(tensor: StateTensor, digest: string): string {

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import type { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
-import type { Storage } from '../storage/storage.ts';
+import type { FileAccess, Storage } from '../storage/storage.ts';
 import { isAbsent, storageError } from '../storage/storage-error.ts';
 
 /** A file that is absent or corrupt, and why. An unavailable file is a StorageError instead. */
@@ -23,7 +23,7 @@ export interface ReadableFile {
  * forever, and opening a device may have side effects.
  * @throws StorageError if the storage is unavailable
  */
-export async function openFile(file: string, storage: Storage): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
+export async function openFile(file: string, storage: FileAccess): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
   const fail = (cause: unknown): never => {
     throw storageError(path.dirname(file), `read ${path.basename(file)}`, cause);
   };
@@ -38,7 +38,7 @@ const gone: UnusableFile = { ok: false, reason: 'it does not exist', isGone: tru
 /** Passes the result of {@link openFile} to `read`. A file that is removed meanwhile is unusable. */
 export async function withFile<T>(
   file: string,
-  storage: Storage,
+  storage: FileAccess,
   read: (opened: ReadableFile) => Promise<T>,
 ): Promise<T | UnusableFile> {
   const opened = await openFile(file, storage);

@@ -6,14 +6,18 @@ import type { PretrainedInfo } from '../program/pretrained.ts';
 import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
 import { identitySchema, type JobIdentity, type StoredIdentity } from './identity.ts';
+import { replicated } from './shards.ts';
 import { type Counters, counters, countersOf, type TrainingState } from './state.ts';
-import { byteChunks, totalBytes } from './state-buffer.ts';
+import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
 
 /*
  * A checkpoint is a safetensors file (https://huggingface.co/docs/safetensors): an 8-byte little-endian header length,
  * a space-padded JSON header, and the contiguous tensor data. Python can read it with
  * safetensors.torch.load_file('step-100.safetensors'). The metadata holds `sha256`, a digest of the length and header,
  * and `hayate`, JSON with the non-tensor state needed to resume.
+ *
+ * The file has the replicated tensors, and is the index of the sharded ones (ADR 35). Those are in one more file for
+ * each shard, which has the same format and holds each part as a vector.
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
 const lengthBytes = 8;
@@ -28,7 +32,13 @@ const parse = (json: string) => parseBoundedJson(json, 2_000_000);
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
 const name = z.string().min(1).max(1024);
 const shape = z.array(z.int().min(0)).max(16);
-const digests = z.array(z.strictObject({ name, sha256: digestText })).max(100_000);
+/** See `digestTensors`. A sharded tensor has its {@link shardedDigest} instead. */
+const blockDigests = z.string().regex(/^[0-9a-f]*$/);
+/** The capture group is the name of the index, without its extension or digest. */
+export const shardFilePattern = /^([\w-]{1,64})\.shard-\d+-of-\d+\.[0-9a-f]{12}\.safetensors$/;
+const shardFile = z.strictObject({ name: z.string().regex(shardFilePattern), sha256: digestText });
+/** A file in the directory of its index, with its {@link shardDigest}. */
+export type ShardFile = z.output<typeof shardFile>;
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
   ...counters.shape,
@@ -40,10 +50,12 @@ const metadataSchema = z.strictObject({
   /** The rest of the job's identity. */
   identity: identitySchema.omit({ program: true }).optional(),
   earlyStopping: earlyStopping.optional(),
-  /** Tensors of the training state, in file order. */
-  state: digests,
+  /** Tensors of the training state, in file order. Only the sharded ones have their shape here. */
+  state: z.array(z.strictObject({ name, sha256: blockDigests, shape: shape.optional() })).max(100_000),
+  /** By shard index. */
+  shards: z.array(shardFile).max(100_000).optional(),
   /** Stored once per job, in another file. See frozen.ts. */
-  frozen: z.array(z.strictObject({ name, shape, sha256: digestText })).max(100_000),
+  frozen: z.array(z.strictObject({ name, shape, sha256: blockDigests })).max(100_000),
   model: z
     .strictObject({
       topology: z.record(z.string(), z.unknown()),
@@ -63,11 +75,11 @@ const tensorSchema = z.strictObject({
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
 
-/** Location of a tensor in the file. */
-export interface TensorLocation extends TensorSpec {
+/** A tensor that a checkpoint lists. */
+export interface TensorEntry extends TensorSpec {
   sha256: string;
-  offset: number;
-  bytes: number;
+  /** Its position in the file, in bytes. Undefined if it is sharded. */
+  offset: number | undefined;
 }
 
 /** The decoded header of a checkpoint. */
@@ -78,7 +90,8 @@ export interface Layout extends Counters {
   model?: Metadata['model'];
   history?: Metadata['history'];
   /** Tensors of the training state. */
-  tensors: readonly TensorLocation[];
+  tensors: readonly TensorEntry[];
+  shards?: readonly ShardFile[] | undefined;
   frozen: readonly (TensorSpec & { sha256: string })[];
   totalBytes: number;
 }
@@ -90,6 +103,19 @@ interface CheckpointExtras {
   identity?: JobIdentity | undefined;
   model?: SavedModel | undefined;
   history?: History | undefined;
+  /** Required if the state has sharded tensors. */
+  shards?: readonly ShardFile[] | undefined;
+}
+
+/** Identifies the content of a shard file, given the digests of its tensors. */
+export function shardDigest(tensors: readonly TensorSpec[], digests: readonly string[]): string {
+  const text = JSON.stringify(tensors.map(({ name }, at) => [name, digests[at]]));
+  return createHash('sha256').update(text).digest('hex');
+}
+
+/** Stands for the digest of each tensor that the shards with these digests hold. */
+export function shardedDigest(shardDigests: readonly string[]): string {
+  return createHash('sha256').update(shardDigests.join()).digest('hex');
 }
 
 /**
@@ -100,7 +126,7 @@ export function encodeCheckpoint(
   jobUid: string,
   state: TrainingState,
   digests: readonly string[],
-  { identity, model, history }: CheckpointExtras = {},
+  { identity, model, history, shards }: CheckpointExtras = {},
 ): Uint8Array[] {
   const { tensors, frozen = [] } = state;
   const info: Metadata = {
@@ -109,7 +135,12 @@ export function encodeCheckpoint(
     program: identity?.program ?? [],
     ...(identity && { identity: identitySchema.omit({ program: true }).parse(identity) }),
     ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
-    state: state.tensors.map((tensor, at) => ({ name: tensor.name, sha256: digests[at] ?? '' })),
+    state: tensors.map(({ name, shape, shard }, at) => ({
+      name,
+      sha256: digests[at] ?? '',
+      ...(shard && { shape: [...shape] }),
+    })),
+    ...(shards && { shards: [...shards] }),
     frozen: frozen.map(({ name, shape }, at) => ({
       name,
       shape: [...shape],
@@ -118,9 +149,9 @@ export function encodeCheckpoint(
     ...(model && { model: { ...model, weights: [...model.weights] } }),
     ...(history && { history: roundHistory(history) }),
   };
-  const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
+  const header = safetensorsHeader(replicated(tensors), { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
   header.write(headerDigest(header), lengthBytes + headerPrefix.length, 'latin1');
-  return [header, ...tensors.flatMap(({ data }) => byteChunks(data))];
+  return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
 }
 
 /** Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. */
@@ -176,14 +207,20 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
 /** Throws if the header is inconsistent. */
 function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, headerEnd: number): Layout {
   let end = 0;
-  const locate = ({ name, sha256 }: Metadata['state'][number]): TensorLocation => {
+  const locate = ({ name, sha256, shape: shardedShape }: Metadata['state'][number]): TensorEntry => {
+    if (shardedShape !== undefined) {
+      if (!info.shards?.length || !Number.isSafeInteger(totalBytes([{ name, shape: shardedShape }])))
+        throw new RangeError(`${name} has invalid shards`);
+      return { name, shape: shardedShape, sha256, offset: undefined };
+    }
     const { shape, data_offsets: offsets } = tensorSchema.parse(entries.get(name));
-    const bytes = 4 * shape.reduce((product, extent) => product * extent, 1);
+    const bytes = totalBytes([{ name, shape }]);
     if (offsets[0] !== end || offsets[1] !== end + bytes || !Number.isSafeInteger(end + bytes)) {
       throw new RangeError(`${name} has invalid data offsets`);
     }
+    if (sha256.length !== 64 * Math.ceil(bytes / blockBytes)) throw new RangeError(`${name} has invalid checksums`);
     end += bytes;
-    return { name, shape, sha256, offset: headerEnd + offsets[0], bytes };
+    return { name, shape, sha256, offset: headerEnd + offsets[0] };
   };
   const tensors = info.state.map(locate);
   const { state: _, program = [], identity, ...others } = info;

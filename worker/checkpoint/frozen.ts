@@ -1,12 +1,13 @@
 import { createHash } from 'node:crypto';
 import type { StateTensor } from '../graph/saved-model.ts';
 import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
+import type { FileAccess, Storage } from '../storage/storage.ts';
 import { storageError } from '../storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';
-import { loadTensors, readLayout, type StoredTensor } from './tensor-file.ts';
+import { type ShardWriters, writeShards } from './shard-files.ts';
+import { loadTensors, openTensors, readLayout, type StoredTensor } from './tensor-file.ts';
 
 /** The file is content-addressed, so a stale attempt cannot replace it with other weights. */
 function frozenName(frozen: Layout['frozen']): string {
@@ -14,20 +15,27 @@ function frozenName(frozen: Layout['frozen']): string {
   return `frozen-${createHash('sha256').update(text).digest('hex').slice(0, 16)}.safetensors`;
 }
 
-/** Writes the frozen weights that all checkpoints of a job refer to. Throws StorageError. */
+/**
+ * Writes the frozen weights that all checkpoints of a job refer to. All `writers` must call it.
+ * @returns the digests by which checkpoints refer to them
+ * @throws StorageError
+ */
 export async function writeFrozen(
   tensors: readonly StateTensor[],
-  digests: readonly string[],
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+  { jobUid, ...location }: Pick<AttemptLocation, 'directory' | 'jobUid'>,
   storage: Storage,
-): Promise<void> {
-  if (tensors.length === 0) return;
-  const directory = jobDirectory(location);
+  writers?: ShardWriters,
+): Promise<string[]> {
+  if (tensors.length === 0) return [];
+  const directory = jobDirectory({ ...location, jobUid });
+  const { digests, shards } = await writeShards(tensors, { directory, stem: 'frozen', jobUid }, writers);
+  if (writers?.rank) return digests;
   const name = frozenName(tensors.map((tensor, at) => ({ ...tensor, sha256: digests[at] ?? '' })));
-  const content = encodeCheckpoint(location.jobUid, { step: 0, tensors }, digests);
+  const content = encodeCheckpoint(jobUid, { step: 0, tensors }, digests, { shards });
   await storage.write(joinLocation(directory, name), content).catch((cause: unknown) => {
     throw storageError(directory, 'write the frozen weights', cause);
   });
+  return digests;
 }
 
 /**
@@ -37,18 +45,19 @@ export async function writeFrozen(
 export async function openFrozen(
   checkpoint: string,
   { frozen }: Layout,
-  storage: Storage,
+  storage: FileAccess,
 ): Promise<Decoded<StoredTensor[]>> {
   if (frozen.length === 0) return { ok: true, value: [] };
   const name = frozenName(frozen);
   const unusable = (why: string) => ({ ok: false, reason: `its frozen weights are in ${name}: ${why}` }) as const;
-  const copy = await openFile(joinLocation(checkpoint, '..', name), storage);
-  const file = copy.ok ? copy : await openFile(joinLocation(checkpoint, '../..', name), storage);
+  let path = joinLocation(checkpoint, '..', name);
+  if (!(await openFile(path, storage)).ok) path = joinLocation(checkpoint, '../..', name);
+  const file = await openFile(path, storage);
   if (!file.ok) return unusable(file.reason);
   const layout = await readLayout(file);
   if (!layout.ok) return unusable(layout.reason);
   if (frozenName(layout.value.tensors) !== name) return unusable('it has other weights');
-  return { ok: true, value: layout.value.tensors.map((tensor) => ({ ...tensor, file })) };
+  return { ok: true, value: openTensors({ ...file, path }, layout.value, storage) };
 }
 
 /**
@@ -60,8 +69,9 @@ export async function loadFrozen(
   checkpoint: string,
   layout: Layout,
   targets: readonly StateTensor[],
-  storage: Storage,
+  storage: FileAccess,
 ): Promise<string | undefined> {
+  if (targets.length === 0) return undefined;
   const stored = await openFrozen(checkpoint, layout, storage);
   return stored.ok ? await loadTensors(stored.value, targets) : stored.reason;
 }

@@ -3,6 +3,7 @@ import type { Storage } from '../storage/storage.ts';
 import { StorageError, storageError } from '../storage/storage-error.ts';
 import { listDirectory } from './file.ts';
 import { startError } from './preflight.ts';
+import { removeOrphans } from './shard-files.ts';
 
 /*
  * Layout of <checkpoint.directory>/<job UID>/:
@@ -13,6 +14,7 @@ import { startError } from './preflight.ts';
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/result.json          the result of a finished run
  *
+ * If the state is sharded, each safetensors file has its shards next to it, as <name>.shard-I-of-N.<digest>.safetensors.
  * Each attempt writes only to its own directory, since a worker on a lost node may keep writing after the next attempt
  * has started. Exported models (rank/saver.ts) and TensorBoard logs (rank/tensorboard) are stored next to the jobs.
  */
@@ -101,7 +103,10 @@ export async function beginAttempt(
     const earlier = attempts
       .filter((other) => other < attempt)
       .map((n) => attemptDirectory({ ...location, attempt: n }));
-    for (const each of [jobDirectory(location), ...earlier]) await storage.abortWrites(each).catch(() => {});
+    for (const each of [jobDirectory(location), ...earlier]) {
+      await storage.abortWrites(each).catch(() => {});
+      await removeOrphans(each, storage).catch(() => {});
+    }
     const text = Buffer.from(`${JSON.stringify(jobInfo, null, 2)}\n`);
     await storage.write(joinLocation(jobDirectory(location), jobFileName), [text]);
     return new Set(attempts.filter((other) => other > attempt));

@@ -2,6 +2,7 @@ import { formatBytes } from '../format.ts';
 import type { Storage } from '../storage/storage.ts';
 import { codeOf, StorageError, storageError } from '../storage/storage-error.ts';
 import type { TrainingState } from './state.ts';
+import { allTensors, totalBytes } from './state-buffer.ts';
 
 /** Errors that persist until the volume, its permissions or the manifest change. */
 const permanentCodes: ReadonlySet<string | undefined> = new Set([
@@ -29,7 +30,7 @@ export async function checkFreeSpace(directory: string, state: TrainingState, st
   const freeBytes = await storage.freeBytes(directory).catch((cause: unknown) => {
     throw storageError(directory, 'check free space', cause);
   });
-  const neededBytes = [...state.tensors, ...(state.frozen ?? [])].reduce((sum, { data }) => sum + data.byteLength, 0);
+  const neededBytes = totalBytes(allTensors(state).map(({ name, shape }) => ({ name, shape })));
   if (freeBytes >= neededBytes) return;
   const details = `${formatBytes(freeBytes)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;
   const advice = 'free space there, enlarge the volume, or change checkpoint.directory';

@@ -1,15 +1,23 @@
 import type { TensorSpec } from '../graph/saved-model.ts';
-import type { Storage } from '../storage/storage.ts';
+import type { FileAccess, Storage } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
-import { digestTensors } from './digest.ts';
-import { type ReadableFile, type UnusableFile, withFile } from './file.ts';
+import { digestShards, digestTensors } from './digest.ts';
+import { modifiedMs, type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';
 import { loadFrozen } from './frozen.ts';
 import type { History } from './history.ts';
 import type { StoredIdentity } from './identity.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
+import { entryDigests } from './shard-files.ts';
+import { replicated, sharded } from './shards.ts';
 import { countersOf, type TrainingState } from './state.ts';
-import { loadTensors, readLayout } from './tensor-file.ts';
+import { withoutSlots } from './state-buffer.ts';
+import { loadTensors, openTensors, readLayout } from './tensor-file.ts';
+
+/** What rank 0 asks of the other ranks while it restores a sharded state. See {@link runShardTask}. */
+export type ShardTask =
+  | { kind: 'load'; file: string; part: 'frozen' | 'tensors' }
+  | { kind: 'digest'; part: 'frozen' | 'weights' };
 
 /** Conditions that a checkpoint must meet to be used. */
 export interface CheckpointRequirements {
@@ -20,6 +28,8 @@ export interface CheckpointRequirements {
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
   /** Fills `initial` with the state of step 0. Its frozen weights replace a corrupt file, if the digests match. */
   initialize?: (() => Promise<unknown>) | undefined;
+  /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
+  onPeers?: ((task: ShardTask) => Promise<readonly string[]>) | undefined;
 }
 
 /** Result of searching for a checkpoint to resume from. */
@@ -27,7 +37,7 @@ export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
-  newest?: CheckpointFile & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
+  newest?: CheckpointFile & Pick<Layout, 'frozen'> & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
   /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
   frozenProblem?: string;
   /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */
@@ -84,14 +94,16 @@ async function searchOnce(
   // Trust the step in the header, since the file may have been renamed.
   usable.sort((a, b) => b.layout.step - a.layout.step);
   for (const { file, layout } of usable) {
-    const newest = { ...file, step: layout.step, identity: layout.identity, history: layout.history };
+    const { step, identity, history, frozen } = layout;
+    const newest = { ...file, step, identity, history, frozen };
     const mismatch = mismatchOf(layout, requirements.initial);
     if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasVanishedFiles };
     const read = await withFile(file.path, storage, (opened) =>
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
     if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
-    skip(file, read);
+    // A prune removes the index first, and then its shards.
+    skip(file, { ...read, isGone: (await modifiedMs(file.path, storage)) === undefined });
   }
   return { state: undefined, skipped, hasVanishedFiles };
 }
@@ -108,12 +120,16 @@ export async function loadState(
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
   const { tensors, frozen = [] } = requirements.initial;
+  const onAllRanks = async (part: 'frozen' | 'tensors', own: Promise<string | undefined>) => {
+    const theirs = requirements.onPeers?.({ kind: 'load', file: file.path, part }) ?? [];
+    await Promise.allSettled([own, theirs]);
+    return [await own, ...(await theirs)].find(Boolean);
+  };
   // This comes first, because `initialize` also overwrites the trained weights.
-  const frozenProblem = await loadFrozen(file.path, layout.value, frozen, storage);
+  const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage));
   if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
     return { ok: false, reason: frozenProblem };
-  const stored = layout.value.tensors.map((tensor) => ({ ...tensor, file }));
-  const problem = await loadTensors(stored, tensors);
+  const problem = await onAllRanks('tensors', loadTensors(openTensors(file, layout.value, storage), tensors));
   if (problem !== undefined) return { ok: false, reason: problem };
   const state = {
     ...countersOf(layout.value),
@@ -124,14 +140,38 @@ export async function loadState(
   return { ok: true, value: { state, ...(frozenProblem !== undefined && { frozenProblem }) } };
 }
 
-/** Returns whether the frozen weights of step 0 are the checkpoint's. They differ if their source has changed. */
+/**
+ * Runs a task of rank 0 on the shards of another rank, whose replicated tensors come from rank 0 later.
+ * @returns a digest; or for `load`, why the checkpoint is unusable, or an empty string
+ * @throws StorageError
+ */
+export async function runShardTask(task: ShardTask, state: TrainingState, files: FileAccess): Promise<string> {
+  const { tensors, frozen = [] } = state;
+  const targets = sharded(task.part === 'frozen' ? frozen : task.part === 'weights' ? withoutSlots(tensors) : tensors);
+  if (task.kind === 'digest') return await digestShards(targets);
+  if (targets.length === 0) return '';
+  const problem = await withFile(task.file, files, async (file) => {
+    const layout = await readLayout(file);
+    if (!layout.ok) return layout;
+    if (task.part === 'frozen') return await loadFrozen(task.file, layout.value, targets, files);
+    return await loadTensors(openTensors({ ...file, path: task.file }, layout.value, files), targets);
+  });
+  return (typeof problem === 'object' ? problem.reason : problem) ?? '';
+}
+
+/**
+ * Returns whether the frozen weights of step 0 are the checkpoint's. They differ if their source has changed, and
+ * cannot be compared if they are sharded differently.
+ */
 async function reinitializeFrozen(
   { frozen }: Layout,
-  { initial, initialize }: CheckpointRequirements,
+  { initial: { frozen: tensors = [] }, initialize, onPeers }: CheckpointRequirements,
 ): Promise<boolean> {
   if (initialize === undefined) return false;
   await initialize();
-  const digests = await digestTensors(initial.frozen ?? []);
+  const shards = [await digestShards(tensors), ...((await onPeers?.({ kind: 'digest', part: 'frozen' })) ?? [])];
+  const count = sharded(tensors)[0]?.shard?.count;
+  const digests = entryDigests(tensors, await digestTensors(replicated(tensors)), shards.slice(0, count));
   return frozen.every(({ sha256 }, index) => sha256 === digests[index]);
 }
 

@@ -30,3 +30,16 @@ export function takeShard(tensor: StateTensor, shard: Shard | undefined): StateT
   const { first, end } = rangeOf({ ...tensor, shard });
   return { ...tensor, shard, data: tensor.data.subarray(first, end) };
 }
+
+export function sharded<T extends TensorSpec>(tensors: readonly T[]): T[] {
+  return tensors.filter(({ shard }) => shard !== undefined);
+}
+
+export function replicated<T extends TensorSpec>(tensors: readonly T[]): T[] {
+  return tensors.filter(({ shard }) => shard === undefined);
+}
+
+/** Empty if `end` is not above `first`. */
+export function overlap(a: ElementRange, b: ElementRange): ElementRange {
+  return { first: Math.max(a.first, b.first), end: Math.min(a.end, b.end) };
+}

@@ -1,5 +1,5 @@
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
-import { heldElements, takeShard } from './shards.ts';
+import { heldElements, sharded, takeShard } from './shards.ts';
 import type { TrainingState } from './state.ts';
 
 export interface StateLayout<T extends TensorSpec = TensorSpec> {
@@ -25,6 +25,15 @@ export function withoutSlots<T extends TensorSpec>(tensors: readonly T[]): T[] {
   return tensors.filter(({ name }) => !names.has(name.slice(0, Math.max(0, name.lastIndexOf('/')))));
 }
 
+/** Undefined if the state is replicated. */
+export function shardCount(layout: StateLayout): number | undefined {
+  return sharded(allTensors(layout))[0]?.shard?.count;
+}
+
+export function hasShardedWeights(layout: StateLayout): boolean {
+  return sharded(withoutSlots(allTensors(layout))).length > 0;
+}
+
 /** Allocates a rank's state buffer: zeroed shared memory, whose pages become resident when written. See ADR 24. */
 export function allocateState(layout: StateLayout): TrainingState {
   const buffer = new SharedArrayBuffer(totalBytes(allTensors(layout)));
@@ -43,6 +52,7 @@ export function specOf({ name, shape, shard }: TensorSpec): TensorSpec {
 
 /** Views of the parts of `state` that `layout` holds. The tensors of `state` are whole, or those parts already. */
 export function takeShards(state: TrainingState, layout: StateLayout): TrainingState {
+  if (shardCount(layout) === undefined) return state;
   const shards = new Map(allTensors(layout).map(({ name, shard }) => [name, shard]));
   return { ...state, ...mapTensors(state, (tensor) => takeShard(tensor, shards.get(tensor.name))) };
 }
@@ -57,11 +67,14 @@ export function mapTensors<T extends TensorSpec, U extends TensorSpec>(
 /** Far below the 2 GiB that Node's hashes, reads and writes accept. */
 export const chunkBytes = 16 << 20;
 
-/** Splits `data` into views of at most {@link chunkBytes}. */
-export function byteChunks({ buffer, byteOffset, byteLength }: Float32Array): Uint8Array[] {
-  return Array.from({ length: Math.ceil(byteLength / chunkBytes) }, (_, index) => {
-    const at = index * chunkBytes;
-    return new Uint8Array(buffer, byteOffset + at, Math.min(chunkBytes, byteLength - at));
+/** Checksums cover blocks of this size, so that a part of a tensor can be verified without reading all of it. */
+export const blockBytes = 8 << 20;
+
+/** Splits `data` into views of at most `maxBytes`. */
+export function byteChunks({ buffer, byteOffset, byteLength }: Float32Array, maxBytes = chunkBytes): Uint8Array[] {
+  return Array.from({ length: Math.ceil(byteLength / maxBytes) }, (_, index) => {
+    const at = index * maxBytes;
+    return new Uint8Array(buffer, byteOffset + at, Math.min(maxBytes, byteLength - at));
   });
 }
 

@@ -11,6 +11,7 @@ import {
   resultName,
   throwIfFenced,
 } from './job-directory.ts';
+import { removeOrphans } from './shard-files.ts';
 
 export interface WriteOptions extends AttemptLocation {
   /** Number of checkpoints to retain, across all attempts. */
@@ -71,8 +72,9 @@ async function prune(options: WriteOptions & { step: number }): Promise<void> {
   const inUse = new Set(files.filter((file) => !old.has(file)).map((file) => file.attempt));
   for (const begun of await listAttempts(options, storage)) {
     const isOver = begun < attempt && !inUse.has(begun);
-    if (begun !== attempt && !isOver) continue;
     const attemptPath = attemptDirectory({ ...options, attempt: begun });
+    if (begun <= attempt) await removeOrphans(attemptPath, storage);
+    if (begun !== attempt && !isOver) continue;
     await storage.abortWrites(attemptPath);
     if (!isOver) continue;
     await storage.remove(joinLocation(attemptPath, resultName)).catch(() => {});

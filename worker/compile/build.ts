@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, mapTensors, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
+import { allTensors, hasShardedWeights, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
@@ -20,7 +20,7 @@ import { checkEpochs } from '../validation/schedule.ts';
 import { peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
-import { initialState, type StateInitializers, stateInitializers } from './initial-state.ts';
+import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
@@ -144,27 +144,28 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
 
 /** See {@link hostMemoryBytes}. */
 export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
-  const { tensors } = planned.initializers;
-  const copiedBytes = totalBytes(tensors) - (shardingOf(planned.buckets) ? totalBytes(withoutSlots(tensors)) : 0);
+  const layout = stateLayout(planned);
+  const largestBytes = allTensors(planned.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
   return hostMemoryBytes({
     device: planned.device,
     peakBytes: peakBytes(planned),
-    stateBytes: totalBytes(allTensors(planned.initializers)),
+    stateBytes: totalBytes(allTensors(layout)),
     gradientBytes:
       worldSize === 1 ? 0 : gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0),
-    snapshotBytes: worldSize === 1 ? 0 : copiedBytes,
+    snapshotBytes: worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors),
+    exportBytes: hasShardedWeights(layout) ? largestBytes : 0,
     readAheadBytes: readAheadBytes(planned),
   });
 }
 
 /** Builds the summary that is sent to the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
-  const { request, captured: graph, initializers, optimizer } = training;
+  const { request, captured: graph, optimizer } = training;
   return {
     kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
     awaitsAll: awaitsAll(training),
-    layout: mapTensors(initializers, ({ name, shape }) => ({ name, shape })),
+    layout: stateLayout(training, request),
     hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
     ...describePlan(training),

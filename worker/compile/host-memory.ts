@@ -11,12 +11,12 @@ interface RankMemory {
   device: 'cpu' | 'gpu';
   /** Predicted peak of the engine. */
   peakBytes: number;
+  /** This rank's share. */
   stateBytes: number;
-  /**
-   * The in-memory snapshot (ADR 26), or the consolidated slots of a sharded optimizer (ADR 30). At most two ranks hold
-   * either, but all pods have the same request.
-   */
+  /** The in-memory snapshot (ADR 26). At most two ranks hold one, but all pods have the same request. */
   snapshotBytes: number;
+  /** The one whole tensor that rank 0 holds while it exports sharded weights. */
+  exportBytes: number;
   /** Of the all-reduce, or 0 for a single rank. */
   gradientBytes: number;
   readAheadBytes: number;
@@ -28,6 +28,7 @@ export function hostMemoryBytes({
   peakBytes,
   stateBytes,
   snapshotBytes,
+  exportBytes,
   gradientBytes,
   readAheadBytes,
 }: RankMemory): number {
@@ -35,6 +36,7 @@ export function hostMemoryBytes({
     runtimeBytes[device] +
     stateBytes +
     snapshotBytes +
+    exportBytes +
     readAheadBytes +
     (device === 'cpu' ? peakBytes + gradientBytes : 0)
   );

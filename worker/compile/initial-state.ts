@@ -1,7 +1,7 @@
+import { rangeOf } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, mapTensors, type StateLayout, specOf, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
-import { shardOf } from '../communication/collective/sharded.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import { type Initialization, initializeTensor } from '../engine/fill.ts';
@@ -34,16 +34,15 @@ export function stateInitializers(
 
 /**
  * The parts of the state that a rank holds under a plan. The state buffer, initialization and checkpoints follow from
- * this alone. The lowest ranks must hold one of each shard, since they write the checkpoints.
- * @param ranksPerHost as in the all-reduce plan
+ * this alone. Rank r holds shard r modulo their number.
  */
 export function stateLayout(
   { initializers, buckets }: { initializers: StateInitializers; buckets: readonly Bucket[] },
-  { rank = 0, ranksPerHost = 1 } = {},
+  { rank = 0 } = {},
 ): StateLayout {
   const count = shardingOf(buckets)?.shards;
   if (count === undefined) return mapTensors(initializers, specOf);
-  const shard = { index: shardOf(rank, { worldSize: count, ranksPerHost }), count };
+  const shard = { index: rank % count, count };
   const replicated = new Set(withoutSlots(allTensors(initializers)));
   return mapTensors(initializers, (tensor) => specOf(replicated.has(tensor) ? tensor : { ...tensor, shard }));
 }
@@ -68,10 +67,10 @@ export async function initializeState(
   const fills = [];
   for (const tensor of allTensors(state)) {
     const fill = pending.get(tensor.name);
-    if (typeof fill === 'function') initializeTensor(tensor.data, fill);
+    if (typeof fill === 'function') initializeTensor(tensor.data, fill, rangeOf(tensor).first);
     else if (fill !== undefined) fills.push({ ...tensor, fill });
   }
-  await runTasks(fills, ({ fill }) => ({ kind: 'fill', fill }));
+  await runTasks(fills, (tensor) => ({ kind: 'fill', fill: tensor.fill, first: rangeOf(tensor).first }));
 }
 
 /**

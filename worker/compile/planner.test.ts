@@ -54,10 +54,10 @@ describe('Planner', function () {
     );
   });
 
-  it('predicts host memory for the consolidated slots of a sharded optimizer, instead of a snapshot', async () => {
+  it('predicts host memory for a share of the slots of a sharded optimizer, and no snapshot', async () => {
     const [sharded, replicated] = [await plan({ shardOptimizer: true }), await plan({})];
     assert.equal(hostBytes(replicated, worldSize) - hostBytes(replicated, 1), 3 * weightBytes);
-    assert.equal(hostBytes(sharded, worldSize) - hostBytes(replicated, 1), 2 * weightBytes);
+    assert.equal(hostBytes(sharded, worldSize) - hostBytes(replicated, 1), (2 / worldSize - 2) * weightBytes);
   });
 });
 

@@ -16,13 +16,14 @@ export interface PlanSummary {
   choices: readonly string[];
 }
 
-/** Sent by the compute thread after compilation. Only `choices` and the predicted peak may differ between ranks. */
+/** Sent by the compute thread after compilation. Only `choices`, shard indices and the predicted peak may differ between ranks. */
 export interface BuildSummary extends PlanSummary {
   kind: 'built';
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
   /** See `AllReducePlan.awaitsAll`. */
   awaitsAll: boolean;
+  /** What this rank holds of the state. */
   layout: StateLayout;
   hasInitialWeights: boolean;
   /** Host memory to request for this rank. */
@@ -48,7 +49,7 @@ export interface BuildSummary extends PlanSummary {
   model?: SavedModel;
   /** Only on rank 0, which writes the report. */
   stepMemory?: StepMemory;
-  /** The program's `initialWeights`. Only on rank 0, which broadcasts its state. */
+  /** The program's `initialWeights`. Only on rank 0, which broadcasts its state, unless weights are sharded. */
   initialWeights?: string;
   /** What became of the rows of each text dataset. */
   data?: string[];

@@ -12,10 +12,11 @@ export interface Uniform {
 /**
  * Fills `target` with min + width × u. The 24-bit fraction u hashes the index and key with two rounds of the
  * MurmurHash3 finalizer (Appleby, 2011).
+ * @param start the index of the first value
  */
-export function fillUniform({ key: [first, second], min, width }: Uniform, target: Float32Array): void {
+export function fillUniform({ key: [first, second], min, width }: Uniform, target: Float32Array, start = 0): void {
   for (let i = 0; i < target.length; i++) {
-    target[i] = min + width * ((mixed(mixed(i ^ first) ^ second) >>> 8) / 2 ** 24);
+    target[i] = min + width * ((mixed(mixed((start + i) ^ first) ^ second) >>> 8) / 2 ** 24);
   }
 }
 

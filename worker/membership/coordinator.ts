@@ -7,6 +7,7 @@ import {
   type ControlServer,
   ControlService,
   type ExecutableRequest,
+  type Gather,
   type Hello,
   type MetricSum,
   type Rejection,
@@ -61,7 +62,7 @@ export interface CoordinatorEnd {
 type FetchCall<Request> = grpc.ServerWritableStream<Request, Chunk>;
 
 /** Maximum payload of a Chunk. */
-const chunkBytes = 512 << 10;
+export const chunkBytes = 512 << 10;
 
 /**
  * Rank 0's side of the control protocol. Feeds messages, disconnects and timer ticks into the quorum state machine, and
@@ -76,6 +77,8 @@ export class Coordinator {
   readonly #losses: MeanLoss;
   readonly #stragglers: StragglerDetector;
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
+  /** The values of the incomplete all-gathers, by channel and rank. */
+  readonly #gathers = new Map<string, Map<number, string>>();
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number> } | undefined;
@@ -136,6 +139,8 @@ export class Coordinator {
           this.#apply({ kind, rank, afterStep: this.#options.stopStep() });
         } else if (kind === 'validationReport') {
           this.#onValidationReport(rank, value);
+        } else if (kind === 'gather') {
+          this.#onGather(rank, value);
         } else if (kind === 'warning') {
           this.#options.onWarning?.(value);
         } else {
@@ -214,6 +219,16 @@ export class Coordinator {
     const matrix = aggregateConfusionMatrix(inOrder);
     if (matrix !== undefined) this.#options.onConfusionMatrix?.(matrix);
     this.#broadcast({ $case: 'validationDecision', value: this.#options.decide(step, aggregateMetrics(inOrder)) });
+  }
+
+  #onGather(rank: number, { channel, values: [own = ''] }: Gather): void {
+    if (isTerminal(this.#quorum)) return;
+    const byRank = (this.#gathers.get(channel) ?? new Map<number, string>()).set(rank, own);
+    this.#gathers.set(channel, byRank);
+    if (byRank.size < this.#group.worldSize) return;
+    this.#gathers.delete(channel);
+    const values = Array.from({ length: byRank.size }, (_, each) => byRank.get(each)!);
+    this.#broadcast({ $case: 'gather', value: { channel, values } });
   }
 
   #join(call: Parameters<ControlServer['join']>[0]): void {

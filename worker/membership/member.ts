@@ -73,6 +73,7 @@ export class Member {
   readonly #start = Promise.withResolvers<Start>();
   readonly #completed = Promise.withResolvers<void>();
   readonly #ended = Promise.withResolvers<never>();
+  readonly #gathers = new Map<string, (values: readonly string[]) => void>();
   readonly #dialing = new AbortController();
   #end: MembershipError | undefined;
   #link: Link | undefined;
@@ -124,32 +125,32 @@ export class Member {
   /** Proposes a commit for a revision of a Hub model. Resolves to the one that rank 0 has recorded for the job. */
   async pinRevision(name: string, commit: string | undefined): Promise<string | undefined> {
     if (this.#link === undefined) throw new Error('pinRevision before join');
-    return (await this.#orEnd(this.#link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
+    return (await this.orEnd(this.#link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
   }
 
   /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     if (this.#link === undefined) throw new Error('fetchExecutable before join');
-    const entry = await this.#orEnd(this.#link.fetchExecutable({ hello: this.#options.hello, key }));
+    const entry = await this.orEnd(this.#link.fetchExecutable({ hello: this.#options.hello, key }));
     return entry.length === 0 ? undefined : entry;
   }
 
   /** Sends this rank's device and endpoint. Resolves to those of all ranks if they are compatible. */
   async sharePeerInfo(value: PeerInfo): Promise<readonly PeerInfo[]> {
     this.#link?.send({ $case: 'peerInfo', value });
-    return await this.#orEnd(this.#table.promise);
+    return await this.orEnd(this.#table.promise);
   }
 
   /** Sends this rank's calibration result. Resolves to the merged constants. */
   async shareConstants(value: LinkConstants): Promise<LinkConstants> {
     this.#link?.send({ $case: 'constants', value });
-    return await this.#orEnd(this.#constants.promise);
+    return await this.orEnd(this.#constants.promise);
   }
 
   /** Sends this rank's plan and state digests. Resolves once the plans of all ranks match. */
   async ready(value: Ready): Promise<Start> {
     this.#link?.send({ $case: 'ready', value });
-    const start = await this.#orEnd(this.#start.promise);
+    const start = await this.orEnd(this.#start.promise);
     this.#step = start.step;
     return start;
   }
@@ -160,7 +161,14 @@ export class Member {
     const fetching = this.#link.fetchState(this.#options.hello, targets).catch(({ message }: Error) => {
       throw new MembershipError('peerLost', `could not fetch the state of rank 0: ${message}`, 0);
     });
-    await this.#orEnd(fetching);
+    await this.orEnd(fetching);
+  }
+
+  /** Resolves to the values of all ranks, once all have sent one. Calls with the same channel must not overlap. */
+  async allGather(channel: string, value: string): Promise<readonly string[]> {
+    const gathered = new Promise<readonly string[]>((resolve) => this.#gathers.set(channel, resolve));
+    this.#link?.send({ $case: 'gather', value: { channel, values: [value] } });
+    return await this.orEnd(gathered);
   }
 
   /** Records a completed step and its local loss for the next heartbeat. */
@@ -193,7 +201,7 @@ export class Member {
   async done(value: Done): Promise<void> {
     this.#sendHeartbeat();
     this.#link?.send({ $case: 'done', value });
-    await this.#orEnd(this.#completed.promise);
+    await this.orEnd(this.#completed.promise);
     this.#leave();
   }
 
@@ -238,6 +246,8 @@ export class Member {
         return this.#options.onStop(value);
       case 'validationDecision':
         return this.#options.onValidationDecision(value);
+      case 'gather':
+        return this.#gathers.get(value.channel)?.(value.values);
       case 'completed':
         return this.#completed.resolve();
       case 'abort':
@@ -295,7 +305,8 @@ export class Member {
     this.#link?.close();
   }
 
-  #orEnd<T>(promise: Promise<T>): Promise<T> {
+  /** Rejects as soon as the attempt is aborted. */
+  orEnd<T>(promise: Promise<T>): Promise<T> {
     return Promise.race([promise, this.#ended.promise]);
   }
 }

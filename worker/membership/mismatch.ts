@@ -18,6 +18,11 @@ export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined
   const problems = [
     difference('run on different GPUs', devices, advice),
     difference('have different libraries', libraries, 'run one worker image in all pods'),
+    difference(
+      'have planned different shardings',
+      all.map(({ shards }) => (shards === undefined ? 'none' : `${shards} shards`)),
+      'set memory.budget or memory.sharding, or free the memory of their GPUs',
+    ),
   ].filter((problem) => problem !== undefined);
   return problems[0] && { ...problems[0], message: problems.map(({ message }) => message).join('; ') };
 }

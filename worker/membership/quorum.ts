@@ -25,7 +25,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 8;
+export const protocolVersion = 9;
 
 /**
  * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:
@@ -69,7 +69,7 @@ export type Quorum = { joined: ByRank<Joined> } & (
 );
 
 /** Messages that change the quorum after the hello. */
-type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' }>;
+type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' | 'gather' }>;
 
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }

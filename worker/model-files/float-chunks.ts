@@ -1,4 +1,5 @@
 import type { ReadableFile } from '../checkpoint/file.ts';
+import type { ElementRange } from '../checkpoint/shards.ts';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
 
 const storedArrays = {
@@ -27,8 +28,10 @@ export function storedBytes({ type, elements }: StoredValues): number {
 }
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */
-export async function* floatChunks(file: ReadableFile, values: StoredValues): AsyncGenerator<Float32Array> {
-  const { type, offset, elements, quantization } = values;
+export async function* floatChunks(file: ReadableFile, values: StoredValues, range?: ElementRange): AsyncGenerator<Float32Array> {
+  const { type, quantization } = values;
+  const { first = 0, end = values.elements } = range ?? {};
+  const [offset, elements] = [values.offset + storedBytes({ ...values, elements: first }), end - first];
   const stored = new storedArrays[type](Math.min(elements, chunkBytes / 4));
   const floats = stored instanceof Float32Array ? stored : new Float32Array(stored.length);
   for (let at = 0; at < elements; at += stored.length) {

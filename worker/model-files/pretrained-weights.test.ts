@@ -25,7 +25,7 @@ describe('weights of an earlier job', () => {
       const slot = tensor('head/bias/momentum', 7);
       const state = { step, tensors: [tensor('head/bias', step), slot], frozen: [tensor('stem/bias', 1)] };
       const { tensors } = await digestState(state);
-      await writeFrozen(state.frozen, tensors.slice(2), { directory: checkpoints, jobUid: 'old' }, defaultStorage);
+      await writeFrozen(state.frozen, { directory: checkpoints, jobUid: 'old' }, defaultStorage);
       await writeFile(
         path.join(folder, `step-${step}.safetensors`),
         encodeCheckpoint('old', state, tensors, { model }),

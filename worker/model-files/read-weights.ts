@@ -5,6 +5,7 @@ import { type ReadableFile, readBytes } from '../checkpoint/file.ts';
 import { decodeLayout } from '../checkpoint/format.ts';
 import { openFrozen } from '../checkpoint/frozen.ts';
 import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { openTensors } from '../checkpoint/tensor-file.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
@@ -161,16 +162,17 @@ async function openSafetensors(files: ModelFiles, location: string): Promise<Str
   });
   const checkpoint = decodeLayout(header);
   if (!checkpoint.ok) return tensors;
-  if (isHttp(location) && checkpoint.value.frozen.length > 0)
-    throw new Error('its frozen weights are in another file; use the output of hayate export');
+  if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
+    throw new Error('its frozen weights or shards are in another file; use the output of hayate export');
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
-  return [...tensors, ...frozen.value.map((tensor) => streamed(location, tensor))];
+  const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
+  return stored.map((tensor) => streamed(location, tensor));
 }
 
 function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {
   if (!(values.offset + storedBytes(values) <= file.bytes)) throw new Error(`it is truncated in tensor ${spec.name}`);
-  return { ...spec, chunks: () => floatChunks(file, values) };
+  return { ...spec, chunks: (range) => floatChunks(file, values, range) };
 }
 
 function messageOf(error: unknown): string {

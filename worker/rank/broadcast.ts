@@ -1,4 +1,5 @@
 import { digestState } from '../checkpoint/digest.ts';
+import { replicated } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, byteChunks, withoutSlots } from '../checkpoint/state-buffer.ts';
 import type { Start } from '../membership/generated/control.ts';
@@ -11,8 +12,13 @@ import { WorkerError } from './termination.ts';
 /** The stream starts with the counters of the state, as JSON padded to this size. On CPUs, the tensors follow. */
 const headerBytes = 1024;
 
+/** Equal on ranks that have the same counters and replicated tensors. */
+export async function replicaDigest({ tensors, frozen = [], ...counters }: TrainingState): Promise<string> {
+  return (await digestState({ ...counters, tensors: replicated(tensors), frozen: replicated(frozen) })).state;
+}
+
 /**
- * Copies rank 0's state into the state buffers of the ranks in `start.fetching`. It is a barrier, so that the transfer
+ * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that the transfer
  * does not count against the timeout of the first all-reduce.
  */
 export async function broadcastState(
@@ -24,7 +30,7 @@ export async function broadcastState(
   if (fetching.length === 0) return local;
   const { tensors, frozen = [], earlyStopping: _, ...counters } = local;
   // Every rank can compute the optimizer slots of step 0.
-  const sent = step === 0 ? withoutSlots(allTensors(local)) : allTensors(local);
+  const sent = replicated(step === 0 ? withoutSlots(allTensors(local)) : allTensors(local));
   const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
   if (fetching.includes(rank)) log.info(`fetching rank 0's state of step ${step}: the local state differs`);
   // All GPU ranks take part in NCCL's broadcast. Those that have rank 0's state receive the same bytes again.
@@ -36,7 +42,7 @@ export async function broadcastState(
   }
   await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, slotsOnly: true })]);
   const state = { ...(JSON.parse(header.toString()) as typeof counters), tensors, frozen };
-  if ((await digestState(state)).state === stateDigest) return state;
+  if ((await replicaDigest(state)) === stateDigest) return state;
   const message = `rank ${rank} could not use rank 0's state: digest mismatch`;
   throw new WorkerError({ class: 'peerLost', reason: 'StateCorrupt', message, blamedRank: 0 });
 }

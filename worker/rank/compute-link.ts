@@ -113,6 +113,11 @@ export class ComputeLink {
     this.#post({ kind: 'validationDecision', decision });
   }
 
+  /** Tells the thread whether all ranks can take the snapshot that it has proposed. */
+  answerProposal(isAgreed: boolean): void {
+    this.#post({ kind: 'snapshotDecision', isAgreed });
+  }
+
   async close(): Promise<void> {
     this.#over = true;
     this.#cancel();

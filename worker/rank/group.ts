@@ -34,6 +34,8 @@ export interface Group {
   coordinator: Coordinator | undefined;
   /** This rank's IP address, once it has joined. Undefined on rank 0. */
   host: () => Promise<string | undefined>;
+  /** The `ip:port` of rank 0, once another rank has joined. */
+  rank0: () => string | undefined;
   close: () => void;
 }
 
@@ -102,6 +104,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
     credentials,
     coordinator,
     host: async () => rank0 && (await localAddressFor(rank0, environment.podIp)),
+    rank0: () => rank0 && formatAddress(rank0),
     close: () => {
       closed.abort();
       coordinator?.close();

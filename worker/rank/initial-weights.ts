@@ -1,19 +1,23 @@
 import { dirname } from 'node:path';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { hasShardedWeights } from '../checkpoint/state-buffer.ts';
 import type { BuildSummary } from '../compile/summary.ts';
 import { programDirectory } from '../program/directory.ts';
 import { moduleFile } from '../program/load.ts';
 import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
+import type { ShardGroup } from './shard-group.ts';
 
 /** Whether a rank without a checkpoint skips initialization, because rank 0 probably has other weights. */
 export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
+  if (hasShardedWeights(built.layout)) return false;
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
 
 /**
- * Fills `state` with random weights, or with the program's `initialWeights`, which only rank 0 reads.
+ * Fills `state` with random weights, or with the program's `initialWeights`, which only rank 0 reads unless weights
+ * are sharded. In that case, all ranks must call it concurrently.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
 export async function initializeWeights(
@@ -21,6 +25,7 @@ export async function initializeWeights(
   compute: Pick<ComputeLink, 'initialize'>,
   state: TrainingState,
   source: string | undefined,
+  shards?: ShardGroup,
 ): Promise<readonly string[] | undefined> {
   const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
   const places = {
@@ -28,10 +33,14 @@ export async function initializeWeights(
     checkpoints: checkpointDirectory(context),
     job: context.config.job,
   };
-  const { match } = await compute.initialize({
-    state,
-    ...(source !== undefined && { initialWeights: { source, context: places } }),
-  });
-  if (match !== undefined) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
+  const { rank, processesPerWorker } = context.config;
+  const request = { state, ...(source !== undefined && { initialWeights: { source, context: places } }) };
+  if (source !== undefined && processesPerWorker > 1 && hasShardedWeights(state)) {
+    // The ranks of a pod share the cache of the Hub, and would all download the same files into it.
+    if (rank % processesPerWorker === 0) await compute.initialize({ ...request, opensOnly: true });
+    await shards?.allGather('download', '');
+  }
+  const { match } = await compute.initialize(request);
+  if (match !== undefined && rank === 0) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
   return match?.messages;
 }

@@ -1,28 +1,29 @@
 import { createHash } from 'node:crypto';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import { digestState } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../checkpoint/identity.ts';
 import type { RunResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allocateState } from '../checkpoint/state-buffer.ts';
+import { allocateState, shardCount } from '../checkpoint/state-buffer.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
-import type { BuildSummary } from '../compile/summary.ts';
+import type { BuildSummary, IdentifiedBuild } from '../compile/summary.ts';
 import { totalSteps } from '../data/epochs.ts';
 import type { Backend } from './backend.ts';
-import { broadcastState } from './broadcast.ts';
+import { broadcastState, replicaDigest } from './broadcast.ts';
 import type { GradientAllReduce } from './compute/messages.ts';
 import { type ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { Group } from './group.ts';
 import { expectsBroadcast, initializeWeights } from './initial-weights.ts';
 import { decodeMetadata, encodeMetadata } from './recovery/metadata.ts';
-import { restore, trainingDigest } from './restore.ts';
+import { trainingDigest } from './restore.ts';
+import { restoreWithPeers } from './restore-shards.ts';
 import { resume, withDuration, withEarlier } from './resume.ts';
 import type { Retained } from './retained.ts';
 import { withNewestSnapshot } from './rollback.ts';
 import type { Saver } from './saver.ts';
+import type { ShardGroup } from './shard-group.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -52,23 +53,26 @@ export async function rendezvous(
     group,
     backend,
     compute,
-    saver,
+    openStorage,
     retained,
-    identity: identified,
+    build: { identity: identified, layout },
   }: {
     group: Group;
     backend: Backend;
     compute: ComputeLink;
-    saver: Saver | undefined;
+    /** Called once the ranks are known to have the same number of shards. */
+    openStorage: () => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     retained: Retained;
-    identity: JobIdentity;
+    build: IdentifiedBuild;
   },
 ): Promise<RendezvousResult> {
   const { config } = context;
   const { member } = group;
+  const count = shardCount(layout);
   const offered = await retained.snapshots?.offer();
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
-  const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot });
+  const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot, shards: count });
+  const { saver, shards } = await openStorage();
   const { built, constants: measured } = await backend.connect(ranks);
   // GPU ranks have already agreed on their table of times, through NCCL.
   const constants = { ...measured, ...(await member.shareConstants(measured)) };
@@ -86,38 +90,31 @@ export async function rendezvous(
     totalSteps(config.training, built.datasetSize, start);
   const buffer = retained.buffer ?? allocateState(built.layout);
   retained.buffer = undefined;
-  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights);
+  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards);
   const withProgram = { ...identified, program: [...context.program] };
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
-  // Only rank 0 reads the program's initialWeights.
-  const restored = await restore(
+  const { restored, isRestored, savesNow } = await restoreWithPeers(
     context,
-    { initial: buffer, steps, ...(config.rank === 0 && { initialize }) },
+    { initial: buffer, steps, initialize },
     withProgram,
+    shards,
   );
-  const isRestored = restored.state !== buffer;
-  const isEmpty = !isRestored && expectsBroadcast(context, built);
+  const isEmpty = isRestored ? restored.isPartial === true : expectsBroadcast(context, built);
   const initialWeights = isRestored || isEmpty ? undefined : await initialize();
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   const { outcome, unusable, otherJob } = newest;
   const { state: local, history, warnings: raised } = resume(context, newest, identityAt(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
-  if (isReplacing) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
+  if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) context.log.warn(message);
   const warnings = config.rank === 0 ? withEarlier(raised, history?.warnings) : [];
-  const digests = isEmpty ? { state: '', tensors: [] } : await digestState(local);
+  const stateDigest = isEmpty ? '' : await replicaDigest(local);
   saver?.markUnusable(unusable);
   saver?.setIdentity(identityAt(local));
-  saver?.setModel(built.model, {
-    tensors: local.frozen ?? [],
-    digests: digests.tensors.slice(local.tensors.length),
-    isStored: restored.isFrozenStored === true,
-  });
-  if (local.step < steps(local)) await saver?.checkFreeSpace(local);
-  if (otherJob !== undefined) {
-    if (local.earlyStopping !== undefined) await saver?.inheritBest(otherJob);
-    saver?.save(local, history && { ...history, warnings });
-  }
+  saver?.setModel(built.model, { tensors: local.frozen ?? [], stored: restored.storedFrozen });
+  if (config.rank === 0 && local.step < steps(local)) await saver?.checkFreeSpace(local);
+  if (otherJob !== undefined && local.earlyStopping !== undefined) await saver?.inheritBest(otherJob);
+  if (savesNow) saver?.save(local, history && { ...history, warnings });
   const start = await member.ready({
     plan: [
       { name: 'the training program', digest: sha256(context.program) },
@@ -128,7 +125,7 @@ export async function rendezvous(
       { name: 'the all-reduce plan', digest: sha256(plan) },
     ],
     step: local.step,
-    stateDigest: digests.state,
+    stateDigest,
     finished: outcome !== undefined,
     metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history, warnings }) : undefined,
   });

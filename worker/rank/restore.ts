@@ -34,8 +34,8 @@ export interface Restored {
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Of the attempt that produced `state`. */
   identity?: StoredIdentity | undefined;
-  /** The job's directory has an intact file with the frozen weights of `state`. */
-  isFrozenStored?: boolean;
+  /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
+  storedFrozen?: readonly string[] | undefined;
   /** The history stored in the checkpoint. */
   history?: History | undefined;
 }
@@ -55,9 +55,10 @@ export async function restore(context: Context, requirements: Requirements, iden
     ? { found: own, otherJob: undefined }
     : await findInEarlierJob(context, requirements, resumeFrom);
   const { state, newest } = found;
-  const outcome = isOwn ? await outcomeOf(context, found) : undefined;
+  const outcome = isOwn ? await outcomeOf(context, found, requirements) : undefined;
   const isFrozenStored = isOwn && found.frozenProblem === undefined;
-  if (state !== undefined && outcome !== undefined) return { state, unusable, isFrozenStored, outcome };
+  const storedFrozen = isFrozenStored ? newest?.frozen.map(({ sha256 }) => sha256) : undefined;
+  if (state !== undefined && outcome !== undefined) return { state, unusable, storedFrozen, outcome };
 
   const passedOver = [...own.skipped, ...found.skipped].sort((a, b) => b.step - a.step);
   const job = isOwn ? config.job.name : resumeFrom;
@@ -73,7 +74,7 @@ export async function restore(context: Context, requirements: Requirements, iden
     return { state: requirements.initial, unusable, skipped: passedOver[0] };
   log.info(`resuming from the checkpoint of step ${state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`);
   const history = newest.history && (isOwn ? newest.history : { ...newest.history, warnings: undefined });
-  return { state, unusable, skipped: passedOver[0], otherJob, isFrozenStored, history, identity: newest.identity };
+  return { state, unusable, skipped: passedOver[0], otherJob, storedFrozen, history, identity: newest.identity };
 }
 
 /**
@@ -114,12 +115,13 @@ function refusal(
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
-async function outcomeOf(context: Context, { state, newest }: CheckpointSearch): Promise<RunResult | undefined> {
+async function outcomeOf(context: Context, { state, newest }: CheckpointSearch, { onPeers }: Requirements): Promise<RunResult | undefined> {
   const { config } = context;
   if (config.rank !== 0 || newest === undefined || state === undefined) return undefined;
+  const gather = async (own: string) => [own, ...((await onPeers?.({ kind: 'digest', part: 'weights' })) ?? [])];
   return await readResult(
     path.dirname(newest.path),
-    { training: trainingDigest(config), weightsDigest: () => digestWeights(state) },
+    { training: trainingDigest(config), weightsDigest: () => digestWeights(state, gather) },
     jobStorage(context),
   );
 }

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { digestTensors } from '../checkpoint/digest.ts';
 import { readNewest } from '../checkpoint/read.ts';
 import { allocateState, allTensors } from '../checkpoint/state-buffer.ts';
 import { readModel } from '../model-files/read-model.ts';
@@ -43,7 +42,7 @@ describe('Saver with a state buffer', function () {
     const { tensors, frozen = [] } = allocateState(layout);
     tensors[0]!.data.fill(lastValue, -1);
     const model = { topology: {}, weights: ['head', 'stem'].map((name) => ({ name, layersName: name })) };
-    saver.setModel(model, { tensors: frozen, digests: await digestTensors(frozen), isStored: false });
+    saver.setModel(model, { tensors: frozen });
     saver.save({ step: 4, tensors }, undefined);
     await saver.flush();
     return failures;
@@ -92,9 +91,9 @@ describe('Saver with a state buffer', function () {
   it('needs no free space for frozen weights that are already stored', async () => {
     const saver = open({ storage: faultyDisk({ statfs: async () => ({ blocks: 9, bavail: 1, bsize: 20_000_000 }) }) });
     const state = allocateState(layout);
-    saver.setModel(undefined, { tensors: state.frozen!, digests: [], isStored: false });
+    saver.setModel(undefined, { tensors: state.frozen! });
     await assert.rejects(saver.checkFreeSpace(state), { code: 'noSpace' });
-    saver.setModel(undefined, { tensors: state.frozen!, digests: [], isStored: true });
+    saver.setModel(undefined, { tensors: state.frozen!, stored: [] });
     await saver.checkFreeSpace(state);
   });
 
@@ -133,7 +132,7 @@ describe('Saver with a state buffer', function () {
     writeFileSync(`${best}/model.safetensors`, '');
     const saver = open({});
     const pretrained = { source: { name: best }, config: {}, adapterConfig: {}, weights: [], files: {} };
-    saver.setModel({ topology: {}, weights: [], pretrained }, { tensors: [], digests: [], isStored: true });
+    saver.setModel({ topology: {}, weights: [], pretrained }, { tensors: [], stored: [] });
     await saver.writeModel({ namespace: 'default', name: 'net' }, { step: 1, tensors: [] }, history);
     assert.deepEqual(readdirSync(best), ['model.safetensors']);
   });

@@ -1,15 +1,15 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, writeBest } from '../checkpoint/best.ts';
-import { digestTensors } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
-import { attemptDirectory, beginAttempt, listCheckpoints } from '../checkpoint/job-directory.ts';
+import { attemptDirectory, beginAttempt, bestName, checkpointName, listCheckpoints } from '../checkpoint/job-directory.ts';
 import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
+import { type ShardWriters, writeShards } from '../checkpoint/shard-files.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { hasShardedWeights, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -40,12 +40,16 @@ interface Progress {
 
 interface FrozenWeights {
   tensors: readonly StateTensor[];
-  digests: readonly string[];
-  /** Whether this attempt has read them from the job's directory, or written them to it. */
-  isStored: boolean;
+  /** Their digests, once this attempt has read them from the job's directory, or written them to it. */
+  stored?: readonly string[] | undefined;
 }
 
-/** Writes checkpoints sequentially in the background. If several states are queued, only the newest is written. */
+/**
+ * Writes checkpoints sequentially in the background. If several states are queued, only the newest is written.
+ *
+ * If the state is sharded, every rank has a saver and queues the same states. Those of the ranks other than 0 only write
+ * shards. A save then ends on all ranks together, after rank 0 has written the index and pruned.
+ */
 export class Saver {
   readonly #options: SaverOptions;
   #later: ReadonlySet<number> = new Set();
@@ -55,9 +59,10 @@ export class Saver {
   #best: Progress | undefined;
   #model: SavedModel | undefined;
   #identity: JobIdentity | undefined;
-  #frozen: FrozenWeights = { tensors: [], digests: [], isStored: false };
+  #frozen: FrozenWeights = { tensors: [] };
+  #writers: ShardWriters | undefined;
   #writing: Promise<void> | undefined;
-  #savedStep = -1;
+  #saved: { step: number; file: string } | undefined;
 
   constructor(options: SaverOptions) {
     this.#options = options;
@@ -73,7 +78,7 @@ export class Saver {
 
   /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
   async checkFreeSpace(state: TrainingState): Promise<void> {
-    const unwritten = this.#frozen.isStored ? { ...state, frozen: [] } : state;
+    const unwritten = this.#frozen.stored ? { ...state, frozen: [] } : state;
     await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
@@ -86,6 +91,11 @@ export class Saver {
   setModel(model: SavedModel | undefined, frozen: FrozenWeights): void {
     this.#model = model;
     this.#frozen = frozen;
+  }
+
+  /** Call before the first {@link save} of a sharded state. */
+  setWriters(writers: ShardWriters): void {
+    this.#writers = writers;
   }
 
   setIdentity(identity: JobIdentity): void {
@@ -126,7 +136,9 @@ export class Saver {
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
-      await this.#writeBest({ state, history });
+      // The other ranks have left by now.
+      if (this.#writers !== undefined) await copyBest(this.#saved!.file, { ...this.#options, later: this.#later });
+      else await this.#writeBest({ state, history });
       return undefined;
     }
     if (stored !== undefined && (expected === undefined || stored.step === undefined)) await remove(stored.file);
@@ -158,16 +170,16 @@ export class Saver {
 
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
-   * Returns that directory. Overwrites `state`, to load the best model without more memory. Throws StorageError.
+   * Returns that directory. Sharded weights are streamed from the last checkpoint. Throws StorageError.
    */
   async writeModel(job: JobName, state: TrainingState, history: History): Promise<string> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
-    const model = trainedModel(
-      this.#model ?? { topology: {}, weights: [] },
-      { frozen: this.#frozen.tensors, ...state },
-      history,
-    );
+    const { tensors: frozen } = this.#frozen;
+    const model =
+      hasShardedWeights({ ...state, frozen })
+        ? { ...(await readModel(this.#saved!.file, storage)).model, history }
+        : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
     // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {
@@ -178,7 +190,7 @@ export class Saver {
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, { removesOtherFormats: true });
     const best = await findBestModel(this.#options, storage);
     if (best !== undefined) {
-      const { model: kept } = await readModel(best, storage, [...state.tensors, ...this.#frozen.tensors]);
+      const { model: kept } = await readModel(best, storage);
       await writeModel(bestPath, kept, defaultFormats(kept), storage);
     }
     return outputPath;
@@ -203,11 +215,12 @@ export class Saver {
     try {
       for (let next = await this.#take(); next !== undefined; next = await this.#take()) {
         const { state } = next;
-        if (state.step === this.#savedStep) continue;
+        if (state.step === this.#saved?.step) continue;
         const file = await this.#options.watch(state.step, this.#writeCheckpoint(next));
-        this.#savedStep = state.step;
+        this.#saved = { step: state.step, file };
         this.#unusable.delete(file);
         this.#options.onSaved(state.step, file);
+        await this.#writers?.allGather('saved', '');
       }
     } catch (error) {
       this.#options.onFailure(error);
@@ -223,13 +236,17 @@ export class Saver {
       const [best, next] = [this.#best, this.#next];
       this.#best = undefined;
       this.#next = undefined;
-      if (best !== undefined) await this.#options.watch(best.state.step, this.#writeBest(best));
+      if (best !== undefined) {
+        await this.#options.watch(best.state.step, this.#writeBest(best));
+        await this.#writers?.allGather('saved', '');
+      }
       if (best === undefined || next !== undefined) return next;
     }
   }
 
   async #writeCheckpoint({ state, history }: Progress): Promise<string> {
-    const chunks = await this.#encode(state, history);
+    const chunks = await this.#encode(checkpointName(state.step), state, history);
+    if (chunks === undefined) return '';
     return await writeCheckpoint(state.step, chunks, {
       ...this.#options,
       later: this.#later,
@@ -239,27 +256,32 @@ export class Saver {
 
   /** Omits optimizer state, since training never resumes from the best model. */
   async #writeBest({ state, history }: Progress): Promise<void> {
-    const weights = new Set(this.#model?.weights.map(({ name }) => name));
-    const tensors = state.tensors.filter(({ name }) => weights.has(name));
-    const chunks = await this.#encode({ step: state.step, tensors }, history);
-    await writeBest(chunks, { ...this.#options, later: this.#later });
+    const chunks = await this.#encode(bestName, { step: state.step, tensors: withoutSlots(state.tensors) }, history);
+    if (chunks !== undefined) await writeBest(chunks, { ...this.#options, later: this.#later });
   }
 
-  /** Also stores the frozen weights that the result refers to. Throws NonFiniteError or StorageError. */
-  async #encode(state: TrainingState, history: History | undefined): Promise<Uint8Array[]> {
+  /**
+   * Stores the shards and the frozen weights that the file `name` refers to, and returns its content on rank 0.
+   * @throws NonFiniteError or StorageError
+   */
+  async #encode(name: string, state: TrainingState, history: History | undefined): Promise<Uint8Array[] | undefined> {
     const { jobUid, storage } = this.#options;
-    const variables = withoutSlots(state.tensors);
+    const writers = this.#writers;
+    // The other ranks may not have received their replicated tensors yet.
+    const variables = withoutSlots(state.tensors).filter(({ shard }) => shard || !writers?.rank);
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
     const frozen = this.#frozen;
-    if (!frozen.isStored) await writeFrozen(frozen.tensors, frozen.digests, this.#options, storage);
-    frozen.isStored = true;
-    const digests = [...(await digestTensors(state.tensors)), ...frozen.digests];
-    return encodeCheckpoint(jobUid, { ...state, frozen: frozen.tensors }, digests, {
+    frozen.stored ??= await writeFrozen(frozen.tensors, this.#options, storage, writers);
+    const place = { directory: attemptDirectory(this.#options), stem: name.replace('.safetensors', ''), jobUid };
+    const { digests, shards } = await writeShards(state.tensors, place, writers);
+    if (writers?.rank) return undefined;
+    return encodeCheckpoint(jobUid, { ...state, frozen: frozen.tensors }, [...digests, ...frozen.stored], {
       identity: this.#identity,
       model: this.#model,
       history,
+      shards,
     });
   }
 }

@@ -1,6 +1,5 @@
 import { cleanUp } from '../checkpoint/clean-up.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
-import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { ComputeLink, Finished } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { FirstFailure } from './first-failure.ts';
@@ -9,6 +8,7 @@ import type { SnapshotHolder } from './recovery/snapshot-holder.ts';
 import type { RendezvousResult } from './rendezvous.ts';
 import { checkpointDirectory } from './restore.ts';
 import { Saver } from './saver.ts';
+import type { ShardGroup } from './shard-group.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 
 export interface TrainResult {
@@ -16,21 +16,26 @@ export interface TrainResult {
   weightsDigest: string;
 }
 
-/** Creates the checkpoint writer. Returns undefined on ranks other than 0. */
-export function openSaver(context: Context, failure: FirstFailure, telemetry: Telemetry): Saver | undefined {
+/** Creates the checkpoint writer. Only that of rank 0 reports its progress. */
+export function openSaver(
+  context: Context,
+  failure: FirstFailure,
+  telemetry: Telemetry,
+  directory = checkpointDirectory(context),
+): Saver {
   const { config, log } = context;
-  if (config.rank !== 0) return undefined;
   return new Saver({
-    directory: checkpointDirectory(context),
+    directory,
     jobUid: config.job.uid,
     attempt: config.job.attempt,
     keep: config.checkpoint.keep,
     storage: jobStorage(context),
     onSaved: (step, file) => {
+      if (config.rank > 0) return;
       log.info(`wrote ${file}`);
       telemetry.saved(step);
     },
-    watch: (step, write) => telemetry.watchCheckpoint(step, write),
+    watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: failure.fail,
   });
 }
@@ -57,21 +62,15 @@ export async function train(
   compute: ComputeLink,
   agreed: RendezvousResult,
   snapshots: SnapshotHolder | undefined,
+  shards: ShardGroup | undefined,
 ): Promise<TrainResult> {
-  if (agreed.outcome !== undefined) {
-    const { loss, weightsDigest, memory } = agreed.outcome.final;
-    const { state } = agreed;
-    const finished = { kind: 'finished', state, loss, stopped: false, ...memory } as const;
-    return { finished, weightsDigest };
-  }
-  if (agreed.isFinished) {
-    const { state } = agreed;
-    const finished = { kind: 'finished', state, loss: undefined, stopped: false, measuredPeakBytes: 0 } as const;
-    return { finished, weightsDigest: await digestWeights(state) };
-  }
-  // With a sharded optimizer, which the planner may choose, no rank has the whole state. Recovery uses the checkpoint.
-  if (snapshots !== undefined && !shardingOf(agreed.built.buckets))
-    compute.keepSnapshots(snapshots.bufferFor(agreed.state));
-  const finished = await compute.train(agreed.state, agreed.allReduce);
-  return { finished, weightsDigest: await digestWeights(finished.state) };
+  const { state, outcome, isFinished } = agreed;
+  // No rank has all of a sharded state, so recovery uses the checkpoint.
+  if (snapshots !== undefined && shards === undefined && !isFinished) compute.keepSnapshots(snapshots.bufferFor(state));
+  const { loss, memory = { measuredPeakBytes: 0 } } = outcome?.final ?? {};
+  const finished: Finished = isFinished
+    ? { kind: 'finished', state, loss, stopped: false, ...memory }
+    : await compute.train(state, agreed.allReduce);
+  const weightsDigest = await digestWeights(finished.state, shards && ((own) => shards.allGather('digest', own)));
+  return { finished, weightsDigest };
 }

@@ -3,6 +3,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Announcement, Stop } from '../membership/generated/control.ts';
@@ -23,6 +24,7 @@ import { type RendezvousResult, rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
 import type { Retained } from './retained.ts';
 import type { Saver } from './saver.ts';
+import { openShardGroup, type ShardGroup } from './shard-group.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpDeletedJobs, openSaver, type TrainResult, train } from './train.ts';
@@ -61,9 +63,11 @@ class Attempt {
   readonly #resources: Resources;
   readonly #failure = new FirstFailure();
   readonly #tracker = new ValidationTracker();
-  readonly #saver: Saver | undefined;
   readonly #joined = Promise.withResolvers<Member>();
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
+  /** Set on rank 0, and on all ranks if the state is sharded. */
+  #saver: Saver | undefined;
+  #shards: ShardGroup | undefined;
   #group: Group | undefined;
   #backend: Backend | undefined;
   #identity: JobIdentity | undefined;
@@ -76,7 +80,7 @@ class Attempt {
     const { announcements, credentials } = retained;
     this.#context = context;
     this.#resources = resources;
-    this.#saver = openSaver(context, this.#failure, telemetry);
+    if (config.rank === 0) this.#saver = openSaver(context, this.#failure, telemetry);
 
     const warn = (message: string) => log.warn(message);
     const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
@@ -94,6 +98,8 @@ class Attempt {
     open.defer(() => telemetry.close());
     // The next attempt overwrites the state buffer, and would fence a pending write.
     unwind.defer(() => this.#saver?.flush());
+    unwind.defer(() => this.#shards?.close());
+    open.defer(() => this.#shards?.close());
 
     this.#onAnnouncement(announcements.latest);
     announcements.on('change', this.#onAnnouncement);
@@ -151,9 +157,20 @@ class Attempt {
     this.#backend = backend;
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
+    const openStorage = async () => {
+      if (shardCount(built.layout) !== undefined) await this.#openShards(group, built.layout);
+      return { saver: this.#saver, shards: this.#shards };
+    };
     return await this.#failure.race(
-      rendezvous(this.#context, { group, backend, compute, saver: this.#saver, retained, identity: built.identity }),
+      rendezvous(this.#context, { group, backend, compute, openStorage, retained, build: built }),
     );
+  }
+
+  async #openShards(group: Group, layout: StateLayout): Promise<void> {
+    const { telemetry, retained } = this.#resources;
+    this.#shards = await openShardGroup(this.#context, { group, retained, onFailure: this.#failure.fail }, layout);
+    this.#saver ??= openSaver(this.#context, this.#failure, telemetry, this.#shards.directory);
+    this.#saver.setWriters(this.#shards);
   }
 
   async train(agreed: RendezvousResult): Promise<TrainResult> {
@@ -170,7 +187,7 @@ class Attempt {
     this.#tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
     this.#cleaning = cleanUpDeletedJobs(this.#context);
-    const { finished, weightsDigest } = await this.#failure.race(train(build.compute, agreed, retained.snapshots));
+    const { finished, weightsDigest } = await this.#failure.race(train(build.compute, agreed, retained.snapshots, this.#shards));
     if (finished.stoppedEarly !== undefined)
       log.info(`stopped early after step ${finished.state.step}: ${finished.stoppedEarly}`);
     telemetry.ended(finished, weightsDigest);
@@ -180,7 +197,7 @@ class Attempt {
   /** Compares the final weights of all ranks, and saves the last checkpoint, the model and the result. */
   async finish(
     group: Group,
-    { outcome, built }: RendezvousResult,
+    { outcome, built, isFinished }: RendezvousResult,
     { finished, weightsDigest }: TrainResult,
   ): Promise<Termination | undefined> {
     const { telemetry } = this.#resources;
@@ -194,8 +211,13 @@ class Attempt {
     // only after all ranks have reported identical weights.
     // The state after a stop stays valid if a peer is killed, so only the grace period limits that write.
     if (stopped) await Promise.race([save(), this.#gracePeriodEnd.promise]);
+    else if (this.#shards !== undefined && !isFinished) {
+      // Shards are saved together, so before the final barrier.
+      const digests = await this.#failure.race(this.#shards.allGather('digest', weightsDigest));
+      if (digests.every((digest) => digest === weightsDigest)) await this.#failure.race(save());
+    }
     await this.#failure.race(group.member.done({ step: state.step, weightsDigest }));
-    if (!stopped && outcome === undefined) {
+    if (!stopped && !isFinished && config.rank === 0) {
       await this.#failure.race(save());
       await this.#export(state, built.savesBest === true);
     }
@@ -203,7 +225,7 @@ class Attempt {
     if (this.#stop !== undefined && stopped) return stopTermination(this.#context, this.#stop, state.step);
     await this.#cleaning;
     const ended = await telemetry.report();
-    if (outcome === undefined) {
+    if (outcome === undefined && config.rank === 0) {
       await this.#saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));
     }
     // Log the report too, since a pod's logs outlive its files.
@@ -281,6 +303,10 @@ class Attempt {
         return telemetry.recorded(report.recorded);
       case 'validationReport':
         return this.#group?.member.reportValidation(report.measured);
+      case 'snapshotProposal':
+        return void this.#failure
+          .race(this.#shards!.allGather('snapshot', String(report.isReady)))
+          .then((answers) => this.#resources.build.compute.answerProposal(!answers.includes('false')), () => {});
       case 'snapshot':
         log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
         return this.#saver?.save(this.#tracker.attachTo(report.state), telemetry.history);

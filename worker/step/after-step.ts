@@ -26,7 +26,7 @@ export interface AfterStep {
 
 /**
  * All ranks reach the same decision, except that a rank drains alone for a timed checkpoint or snapshot, which sends
- * nothing. With a sharded optimizer, the ranks agree on that too.
+ * nothing. With a sharded state, the ranks agree on that too.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {

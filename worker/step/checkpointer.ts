@@ -1,8 +1,7 @@
 import type { TrainingState } from '../checkpoint/state.ts';
-import { withoutSlots } from '../checkpoint/state-buffer.ts';
+import { shardCount, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { AfterStep, AfterStepInputs } from './after-step.ts';
-import { Consolidator } from './consolidator.ts';
 import { MemorySnapshots } from './memory-snapshots.ts';
 import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
@@ -12,21 +11,26 @@ import type { Trainer } from './trainer.ts';
  * thread writes a copy to storage while training continues.
  */
 export class Checkpointer {
+  /** Whether this rank's state is part of a checkpoint. */
+  readonly saves: boolean;
   readonly #request: RunRequest;
   readonly #trainer: Trainer;
-  readonly #consolidator: Consolidator | undefined;
+  /** Set if the state is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
+  readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
   /** When the first step after the last checkpoint began. A slow snapshot must not use up the next interval. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
+  #isVoting = false;
   /** The step that the state buffer holds. */
   #snapshotStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
-    const sharding = shardingOf(request.training.buckets);
+    const isSharded = shardCount(trainer.held) !== undefined;
+    this.saves = request.rank === 0 || isSharded;
     this.#request = request;
     this.#trainer = trainer;
-    this.#consolidator = sharding && new Consolidator(request, sharding);
+    this.#voteBucket = isSharded ? shardingOf(request.training.buckets)?.checkpointVote : undefined;
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
@@ -36,7 +40,7 @@ export class Checkpointer {
     if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
   }
 
-  /** What is due by the clock. All ranks call it once per step, since those of a sharded optimizer vote. */
+  /** What is due by the clock. All ranks call it once per step, since those of a sharded state vote. */
   poll(accumulates: boolean): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
     if (accumulates) return {};
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
@@ -44,32 +48,25 @@ export class Checkpointer {
     const isIntervalOver = startMs !== undefined && clock() >= startMs + 1000 * checkpointEverySeconds;
     const isWanted = isIntervalOver || (this.#hasSkippedCheckpoint && this.#canSnapshot());
     return {
-      isCheckpointTime: this.#consolidator?.agreeOnCheckpoint(isWanted) ?? isWanted,
+      isCheckpointTime: this.#vote(isWanted),
       isSnapshotTime: this.#memorySnapshots?.isDue === true,
     };
   }
 
-  /**
-   * Gathers a sharded optimizer's state if a checkpoint is due or training is complete. It precedes validation, after
-   * which a stop request may keep other ranks from joining a collective.
-   */
-  prepare({ shouldCheckpoint }: AfterStep): void {
+  /** Takes the checkpoint and the in-memory snapshot that are due. The final state is saved from {@link finish}. */
+  async save({ shouldCheckpoint }: AfterStep): Promise<void> {
     if (shouldCheckpoint) {
       this.#intervalStartMs = undefined;
       this.#hasSkippedCheckpoint = false;
+      this.#endVote();
+      if (this.saves && this.#trainer.shouldContinue()) await this.#checkpoint();
     }
-    if (shouldCheckpoint || this.#trainer.completedSteps === this.#request.steps) this.#consolidate();
-  }
-
-  /** Takes the checkpoint and the in-memory snapshot that are due. The final state is saved from {@link finish}. */
-  save({ shouldCheckpoint }: AfterStep): void {
-    if (shouldCheckpoint && this.#request.rank === 0 && this.#trainer.shouldContinue()) this.#checkpoint();
     this.#snapshotToMemory();
   }
 
   /**
    * Copies weights and optimizer state to the host. Requires a drained pipeline, and that the checkpoint writer does
-   * not read an earlier step. A sharded optimizer's slots are current only if a checkpoint is due, or at the end.
+   * not read an earlier step.
    */
   snapshot(): TrainingState {
     const trainer = this.#trainer;
@@ -83,15 +80,16 @@ export class Checkpointer {
 
   /** Takes the final snapshot. */
   async finish(): Promise<TrainingState> {
-    this.#consolidate();
+    this.#endVote();
     await this.#request.snapshotLock?.released();
     return this.snapshot();
   }
 
-  #checkpoint(): void {
-    const { post, clock } = this.#request;
+  async #checkpoint(): Promise<void> {
+    const { post, clock, agreeOnSnapshot } = this.#request;
     // Waiting for slow storage would stall all ranks until their all-reduce times out.
-    if (!this.#canSnapshot()) {
+    const isReady = this.#canSnapshot();
+    if (!((await agreeOnSnapshot?.(isReady)) ?? isReady)) {
       this.#hasSkippedCheckpoint = true;
       const step = this.#trainer.completedSteps;
       const message = `skipped the checkpoint of step ${step}: the previous one is still being written`;
@@ -121,21 +119,27 @@ export class Checkpointer {
   }
 
   #copyToHost(): TrainingState['tensors'] {
-    const { state, rank, snapshotLock } = this.#request;
-    const { weights, completedSteps } = this.#trainer;
-    if (snapshotLock === undefined)
-      return weights.save(completedSteps, undefined, this.#consolidator?.slots).tensors.filter(({ shard }) => !shard);
+    const { weights, held, completedSteps } = this.#trainer;
+    if (this.#request.snapshotLock === undefined) return weights.save(completedSteps).tensors;
     // Other ranks only compare their final weights.
-    const tensors = rank === 0 ? state.tensors : withoutSlots(state.tensors);
-    if (this.#snapshotStep !== completedSteps) weights.save(completedSteps, tensors, this.#consolidator?.slots);
+    const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
+    if (this.#snapshotStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#snapshotStep = completedSteps;
     return tensors;
   }
 
-  #consolidate(): void {
-    const { context, completedSteps } = this.#trainer;
-    this.#consolidator?.cancelVote();
-    // The snapshot of a best model may hold this step's weights with older slots.
-    if (this.#consolidator?.consolidate(context, completedSteps)) this.#snapshotStep = undefined;
+  /** With a sharded state: whether any rank wanted a checkpoint at the previous call, which hides the latency. */
+  #vote(isWanted: boolean): boolean {
+    if (this.#voteBucket === undefined) return isWanted;
+    if (this.#endVote()) return true;
+    this.#request.reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(isWanted)));
+    this.#isVoting = true;
+    return false;
+  }
+
+  #endVote(): boolean {
+    const wasVoting = this.#isVoting;
+    this.#isVoting = false;
+    return wasVoting && this.#request.reducer.awaitCounts(this.#voteBucket!)[0] !== 0;
   }
 }

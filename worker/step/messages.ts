@@ -51,10 +51,13 @@ export interface RunRequest {
    * for non-finite values. Otherwise each snapshot is a new copy.
    */
   snapshotLock?: SnapshotLock | undefined;
+  /**
+   * All ranks snapshot a sharded state at the same step. This sends whether this rank's state buffer is free, and
+   * resolves to whether those of all ranks are.
+   */
+  agreeOnSnapshot?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
   worldSize: number;
-  /** As in the all-reduce plan. Defaults to 1. */
-  ranksPerHost?: number;
   steps: number;
   /** Enables in-memory snapshots. */
   snapshotBuffer?: SnapshotBuffer | undefined;
@@ -84,9 +87,9 @@ export type TrainingEvent =
   | { kind: 'validationReport'; measured: ValidationReport }
   /** Rank 0 only: the result of `validation.completions`. */
   | { kind: 'completions'; step: number; samples: Completion[] }
-  /** Rank 0 only: the state that was just validated is the best so far. */
+  /** The state that was just validated is the best so far. Only rank 0 sends it, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
-  /** Rank 0 only: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
+  /** Likewise: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
   | { kind: 'snapshot'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */

@@ -20,9 +20,8 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
       isValidationStep: validator?.isDue(step) === true,
       ...checkpointer.poll(accumulates),
     }));
-    checkpointer.prepare(due);
     if (due.shouldValidate && !due.shouldStop) await validator?.run();
-    checkpointer.save(due);
+    await checkpointer.save(due);
     await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
   }
 

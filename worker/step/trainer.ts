@@ -34,6 +34,8 @@ type DueAfter = (
  */
 export class Trainer {
   readonly weights: Weights;
+  /** The tensors of the initial state that this rank holds. */
+  readonly held: TrainingState;
   readonly context: StepContext;
   /** How long the last step waited for its all-reduce, if it drained the pipeline. */
   drainMs: number | undefined;
@@ -56,16 +58,17 @@ export class Trainer {
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
-    const { training, reducer, state, rank, worldSize, ranksPerHost = 1, steps, clock, post } = request;
+    const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
     engine.compiler?.reserve(peakBytes(training));
-    const held = takeShards(state, stateLayout(training, { rank, ranksPerHost }));
+    const held = takeShards(state, stateLayout(training, { rank }));
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
     const ledger = openLedger(engine, graph, weights);
     this.#request = request;
     this.#completedSteps = state.step;
     this.weights = weights;
+    this.held = held;
     this.#losses = new StepReader(engine);
     this.#skipper = training.skipVote && new StepSkipper(request, weights, training.skipVote.id);
     const optimizer = this.#skipper?.optimizer ?? weights;

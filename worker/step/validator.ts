@@ -49,7 +49,7 @@ export function openValidator(
     gradientAccumulationSteps,
   });
   // Without periodic validation, only the final model is kept.
-  const savesBest = rank === 0 && (options.everySteps !== undefined || options.everyEpochs !== undefined);
+  const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions(training, evaluator);
   const generate = async (step: number) => {
     // With early stopping, any validation may be the last.
@@ -65,7 +65,6 @@ export function openValidator(
     const measures = await evaluator.evaluate(isStopping);
     await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
-    // After a stop request they do not: they may be gathering a sharded optimizer's state.
     const mustWait = () => savesBest && snapshotLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([snapshotLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;

@@ -1,6 +1,5 @@
-import { heldElements } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, specOf } from '../checkpoint/state-buffer.ts';
+import { allTensors } from '../checkpoint/state-buffer.ts';
 import { tensorNames } from '../compile/initial-state.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
 import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
@@ -182,25 +181,14 @@ export class Weights {
   /**
    * Copies the state to the host. Waits for all updates.
    * @param targets the tensors to overwrite. By default, all tensors are copied to new memory.
-   * @param consolidated the whole slots of a sharded optimizer.
    */
-  save(
-    step: number,
-    targets?: readonly StateTensor[],
-    consolidated?: ReadonlyMap<string, Float32Array>,
-  ): TrainingState {
-    const allocate = (spec: StateTensor) => {
-      const held = consolidated?.has(spec.name) ? { name: spec.name, shape: spec.shape } : specOf(spec);
-      return { ...held, data: new Float32Array(heldElements(held)) };
-    };
-    const tensors = targets ?? [...this.#held.values()].map(({ tensor }) => allocate(tensor));
-    const onDevice = [];
-    for (const target of tensors) {
-      const { tensor, handle } = this.#held.get(target.name)!;
-      if (tensor.shard && !target.shard) target.data.set(consolidated?.get(target.name) ?? []);
-      else onDevice.push({ ...target, handle });
-    }
-    download(this.#engine, onDevice);
+  save(step: number, targets?: readonly StateTensor[]): TrainingState {
+    const allocate = ({ tensor }: { tensor: StateTensor }) => ({ ...tensor, data: new Float32Array(tensor.data.length) });
+    const tensors = targets ?? [...this.#held.values()].map(allocate);
+    download(
+      this.#engine,
+      tensors.map((target) => ({ ...target, handle: this.#held.get(target.name)!.handle })),
+    );
     return { step, tensors };
   }
 

@@ -40,6 +40,9 @@ export interface Storage {
   freeBytes(directory: string): Promise<number>;
 }
 
+/** What a rank needs for its shards of a checkpoint. Rank 0 can provide it to ranks that lack its volume. */
+export type FileAccess = Pick<Storage, 'stat' | 'read' | 'write'>;
+
 export interface StorageOptions {
   /** How long an operation may make no progress, retries included. Read again when it expires, so it may grow. */
   timeoutMs: () => number;

@@ -28,7 +28,7 @@ const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { c
  * Downloads the selected checkpoint of a job. Only worker 0 mounts the checkpoint volume; if it has terminated, a
  * temporary pod mounts the volume instead.
  * @param client client for the same cluster as `kubeconfig`
- * @param destination local directory for the checkpoint and the job's frozen weights
+ * @param destination local directory for the checkpoint, its shards and the job's frozen weights
  * @returns the local path of the checkpoint
  * @throws CommandError or ExecError
  */
@@ -61,8 +61,10 @@ export async function downloadCheckpoint(
       throw new CommandError('BadInput', `job ${name} has ${which} in ${directory}`);
     }
     const localPath = (remote: string) => join(destination, posix.basename(remote));
+    const shardPrefix = file.replace(/safetensors$/, 'shard-');
+    const parts = files.filter((other) => other.startsWith(shardPrefix) || /^frozen[.-]/.test(posix.basename(other)));
     // The exec stream has no backpressure, so only synchronous writes bound its memory.
-    for (const remote of [file, ...files.filter((other) => posix.basename(other).startsWith('frozen-'))])
+    for (const remote of [file, ...parts])
       await run(['cat', remote], (chunk) => appendFileSync(localPath(remote), chunk));
     return localPath(file);
   } finally {

@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
 import { allFinite } from '../../engine/tensor.ts';
-import { byteChunks } from '../state-buffer.ts';
+import { blockBytes, byteChunks } from '../state-buffer.ts';
 
 /** An operation whose time grows with the size of a tensor. */
-export type Task = { kind: 'sha256' } | { kind: 'allFinite' } | { kind: 'fill'; fill: Fill };
+export type Task = { kind: 'sha256' } | { kind: 'allFinite' } | { kind: 'fill'; fill: Fill; first: number };
 
 export interface TaskResults {
-  /** In hexadecimal. */
+  /** Of each block, in hexadecimal and concatenated. */
   sha256: string;
   allFinite: boolean;
   fill: undefined;
@@ -16,12 +16,12 @@ export interface TaskResults {
 export function runTask(task: Task, data: Float32Array): TaskResults[Task['kind']] {
   switch (task.kind) {
     case 'sha256':
-      return byteChunks(data)
-        .reduce((hash, chunk) => hash.update(chunk), createHash('sha256'))
-        .digest('hex');
+      return byteChunks(data, blockBytes)
+        .map((block) => createHash('sha256').update(block).digest('hex'))
+        .join('');
     case 'allFinite':
       return allFinite(data);
     case 'fill':
-      return void initializeTensor(data, task.fill);
+      return void initializeTensor(data, task.fill, task.first);
   }
 }

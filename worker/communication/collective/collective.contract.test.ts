@@ -4,7 +4,6 @@ import { candidates } from '../schedule/choose.ts';
 import { type SumTree, sumTree } from '../schedule/tree.ts';
 import { type Collective, collectives } from '../types.ts';
 import { programOf } from './program.ts';
-import { shardOf } from './sharded.ts';
 import type { CollectiveShape, Content, Step } from './step.ts';
 
 /** A symbolic element: one rank's input, such as 2, or a sum, such as ((0+1)+2). */
@@ -140,8 +139,13 @@ describe('the phases of two-shot', () => {
     .tuple(
       shapes.filter(({ worldSize }) => worldSize > 1),
       fc.integer({ min: 1, max: 6 }),
+      fc.boolean(),
     )
-    .map(([shape, lines]) => ({ ...shape, elements: 16 * lines * shape.worldSize }));
+    .map(([shape, lines, isHybrid]) => {
+      const { worldSize, ranksPerHost } = shape;
+      const shards = isHybrid && [2, 4].includes(ranksPerHost) && worldSize % ranksPerHost === 0 ? ranksPerHost : worldSize;
+      return { ...shape, shards, elements: 16 * lines * shards };
+    });
 
   it('reduce each shard on its owner in tree order, and then gather it from there', () => {
     fc.assert(
@@ -152,12 +156,13 @@ describe('the phases of two-shot', () => {
           interleave(ranks, order);
           return ranks;
         });
-        const length = shape.elements / shape.worldSize;
+        const length = shape.elements / shape.shards;
         for (const owner of everybody.keys()) {
-          const first = shardOf(owner, shape) * length;
+          const first = (owner % shape.shards) * length;
           const termsOf = ({ numbers }: Rank) => [...new Set(numbers.slice(first, first + length))];
           assert.deepEqual(termsOf(scattered![owner]!), [added(sumTree(shape.worldSize), everybody)]);
-          for (const rank of gathered!) assert.deepEqual(termsOf(rank), [String(owner)]);
+          const group = gathered!.slice(owner - (owner % shape.shards)).slice(0, shape.shards);
+          for (const rank of group) assert.deepEqual(termsOf(rank), [String(owner)]);
         }
       }),
     );

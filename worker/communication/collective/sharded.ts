@@ -1,28 +1,27 @@
 /**
- * The two phases of a two-shot all-reduce as separate collectives, for a sharded optimizer (ADR 30). The bucket
- * consists of `worldSize` equal shards, each a multiple of 16 elements. Like two-shot, both phases are hierarchical if
+ * The two phases of a two-shot all-reduce as separate collectives (ADR 35). The bucket consists of `shards` equal rows,
+ * each a multiple of 16 elements, and rank r owns row r mod `shards`. Like two-shot, both phases are hierarchical if
  * hosts have several ranks, and the reduction order is that of schedule/tree.ts.
  */
 
-import type { Ranks } from '../types.ts';
-import { chunks, partsOf, pipelineRounds, receivers, senders } from './chunks.ts';
-import { type Group, hostGroups } from './groups.ts';
+import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';
+import { allRanks, type Group, hostGroups } from './groups.ts';
 import type { Chunk, CollectiveShape, Step } from './step.ts';
+import { allReduceAmong } from './two-shot.ts';
 
-/** The index of the shard that a rank owns. It differs from the rank only in a hierarchical collective. */
-export function shardOf(rank: number, ranks: Ranks): number {
-  return hostGroups(rank, ranks).reduce((shard, group) => shard * group.length + group.indexOf(rank), 0);
-}
-
-/** Leaves the sum over all ranks in this rank's shard. The rest of the bucket is undefined afterwards. */
+/** Leaves the sum over all ranks in this rank's row. The rest of the bucket is undefined afterwards. */
 export function reduceScatter(shape: CollectiveShape): Step[] {
-  const { rank } = shape;
+  const { rank, worldSize, elements, shards = worldSize } = shape;
   const content = 'localGradient';
-  return stages(shape, (ranks, chunkOf) => [
+  const scatter = stages(shape, (ranks, chunkOf) => [
     ...receivers(rank, ranks).map((owner): Step => ({ kind: 'send', to: [owner], content, ...chunkOf(owner) })),
     ...senders(rank, ranks).map((from): Step => ({ kind: 'receive', from, content, ...chunkOf(rank) })),
     { kind: 'add', ranks, ...chunkOf(rank) },
   ]).flat();
+  if (shards === worldSize) return scatter;
+  const replicas = allRanks(worldSize).filter((other) => other % shards === rank % shards);
+  const row = { offset: ((rank % shards) * elements) / shards, length: elements / shards };
+  return [...scatter, ...allReduceAmong([replicas], row, shape)];
 }
 
 export function allGather(shape: CollectiveShape): Step[] {
@@ -35,16 +34,25 @@ export function allGather(shape: CollectiveShape): Step[] {
     .flat();
 }
 
-/** The pipelined rounds of each group of ranks, from the whole bucket down to this rank's shard. */
+/** The pipelined rounds of each group of ranks, from the whole bucket down to this rank's row. */
 function stages(shape: CollectiveShape, round: (ranks: Group, chunkOf: (owner: number) => Chunk) => Step[]): Step[][] {
-  let owned: Chunk = { offset: 0, length: shape.elements };
-  return hostGroups(shape.rank, shape).map((ranks) => {
-    const parts = new Map(partsOf(owned, ranks.length).map((part, at) => [ranks[at], part]));
-    owned = parts.get(shape.rank) as Chunk;
-    return pipelineRounds(
-      chunks(0, owned.length, shape.chunkElements).map(({ offset, length }) =>
-        round(ranks, (owner) => ({ offset: (parts.get(owner) as Chunk).offset + offset, length })),
+  const { rank, worldSize, elements, chunkElements, shards = worldSize } = shape;
+  const columns = elements / shards;
+  /** The i-th rank of the group exchanges the i-th of `rows`. */
+  const stage = (ranks: Group, rows: readonly number[]) =>
+    pipelineRounds(
+      chunks(0, columns, chunkElements).map(({ offset, length }) =>
+        round(ranks, (owner) => ({ offset: rows[ranks.indexOf(owner)]! * columns + offset, length })),
       ),
     );
-  });
+  if (shards < worldSize) {
+    const rows = allRanks(shards);
+    const group = rows.map((row) => rank - (rank % shards) + row);
+    return [stage(group, rows)];
+  }
+  const [local, remote] = hostGroups(rank, shape) as [Group, Group?];
+  if (remote === undefined) return [stage(local, local)];
+  // Within its host, a rank stands in for the owners that have its local rank.
+  const rowsOfHosts = remote.map((owner) => local.map((neighbour) => owner + neighbour - rank));
+  return [...rowsOfHosts.map((rows) => stage(local, rows)), stage(remote, remote)];
 }

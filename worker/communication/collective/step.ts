@@ -9,6 +9,8 @@ export interface CollectiveShape extends Ranks {
   rank: number;
   /** Runs only this phase of two-shot. */
   phase?: Phase | undefined;
+  /** See `Bucket.shards`. Defaults to the world size. */
+  shards?: number | undefined;
 }
 
 /** A range of elements. */

@@ -14,7 +14,9 @@ import {
   type ClientOptions,
   type ClientReadableStream,
   type ClientUnaryCall,
+  type ClientWritableStream,
   type handleBidiStreamingCall,
+  type handleClientStreamingCall,
   type handleServerStreamingCall,
   type handleUnaryCall,
   makeGenericClientConstructor,
@@ -26,6 +28,19 @@ import {
 export const protobufPackage = "hayate.membership.v1";
 
 export const protobufFileName = "control.proto";
+
+export interface FileRequest {
+  readonly attempt: number;
+  readonly path: string;
+  readonly offset: number;
+  readonly bytes: number;
+  readonly data: Uint8Array;
+}
+
+export interface FileSize {
+  /** Absent if there is no such file. */
+  readonly bytes?: number | undefined;
+}
 
 /** Invites a worker to an attempt. */
 export interface Announcement {
@@ -72,6 +87,7 @@ export interface MemberMessage {
     | { readonly $case: "peerInfo"; readonly value: PeerInfo }
     | { readonly $case: "validationReport"; readonly value: ValidationReport }
     | { readonly $case: "warning"; readonly value: Warning }
+    | { readonly $case: "gather"; readonly value: Gather }
     | undefined;
 }
 
@@ -87,6 +103,7 @@ export interface CoordinatorMessage {
     | { readonly $case: "stop"; readonly value: Stop }
     | { readonly $case: "completed"; readonly value: Completed }
     | { readonly $case: "validationDecision"; readonly value: ValidationDecision }
+    | { readonly $case: "gather"; readonly value: Gather }
     | undefined;
 }
 
@@ -126,7 +143,11 @@ export interface PeerInfo {
   readonly channels: number;
   /** IP address. Unset for rank 0, which dials all data connections itself. */
   readonly host?: string | undefined;
-  readonly snapshot?: SnapshotOffer | undefined;
+  readonly snapshot?:
+    | SnapshotOffer
+    | undefined;
+  /** The number of shards of the state. Absent if it is replicated. */
+  readonly shards?: number | undefined;
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -253,6 +274,13 @@ export interface ValidationDecision_MetricsEntry {
   readonly value: number;
 }
 
+/** An all-gather. Each member sends one value, and rank 0 broadcasts all of them in the order of ranks. */
+export interface Gather {
+  /** Separates concurrent all-gathers. */
+  readonly channel: string;
+  readonly values: readonly string[];
+}
+
 /** The member has finished all steps and is waiting at the final barrier. */
 export interface Done {
   readonly step: number;
@@ -274,6 +302,142 @@ export interface ExecutableRequest {
 export interface Chunk {
   readonly data: Uint8Array;
 }
+
+function createBaseFileRequest(): FileRequest {
+  return { attempt: 0, path: "", offset: 0, bytes: 0, data: new Uint8Array(0) };
+}
+
+export const FileRequest: MessageFns<FileRequest> = {
+  encode(message: FileRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.attempt !== 0) {
+      writer.uint32(8).uint32(message.attempt);
+    }
+    if (message.path !== "") {
+      writer.uint32(18).string(message.path);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(24).uint64(message.offset);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(32).uint64(message.bytes);
+    }
+    if (message.data.length !== 0) {
+      writer.uint32(42).bytes(message.data);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FileRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFileRequest() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.attempt = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.path = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.data = reader.bytes();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFileSize(): FileSize {
+  return { bytes: undefined };
+}
+
+export const FileSize: MessageFns<FileSize> = {
+  encode(message: FileSize, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.bytes !== undefined) {
+      writer.uint32(8).uint64(message.bytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FileSize {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFileSize() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
 
 function createBaseAnnouncement(): Announcement {
   return { jobUid: "", groupAttempt: 0, attempt: 0, rank: 0, rank0: undefined };
@@ -573,6 +737,9 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "warning":
         Warning.encode(message.body.value, writer.uint32(82).fork()).join();
         break;
+      case "gather":
+        Gather.encode(message.body.value, writer.uint32(90).fork()).join();
+        break;
     }
     return writer;
   },
@@ -670,6 +837,14 @@ export const MemberMessage: MessageFns<MemberMessage> = {
             message.body = { $case: "warning", value: Warning.decode(reader, reader.uint32()) };
             continue;
           }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.body = { $case: "gather", value: Gather.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -719,6 +894,9 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
         break;
       case "validationDecision":
         ValidationDecision.encode(message.body.value, writer.uint32(82).fork()).join();
+        break;
+      case "gather":
+        Gather.encode(message.body.value, writer.uint32(90).fork()).join();
         break;
     }
     return writer;
@@ -815,6 +993,14 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
             }
 
             message.body = { $case: "validationDecision", value: ValidationDecision.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.body = { $case: "gather", value: Gather.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -1032,6 +1218,7 @@ function createBasePeerInfo(): PeerInfo {
     channels: 0,
     host: undefined,
     snapshot: undefined,
+    shards: undefined,
   };
 }
 
@@ -1057,6 +1244,9 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     if (message.snapshot !== undefined) {
       SnapshotOffer.encode(message.snapshot, writer.uint32(58).fork()).join();
+    }
+    if (message.shards !== undefined) {
+      writer.uint32(64).uint32(message.shards);
     }
     return writer;
   },
@@ -1128,6 +1318,14 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.snapshot = SnapshotOffer.decode(reader, reader.uint32());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.shards = reader.uint32();
             continue;
           }
         }
@@ -2260,6 +2458,63 @@ export const ValidationDecision_MetricsEntry: MessageFns<ValidationDecision_Metr
   },
 };
 
+function createBaseGather(): Gather {
+  return { channel: "", values: [] };
+}
+
+export const Gather: MessageFns<Gather> = {
+  encode(message: Gather, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.channel !== "") {
+      writer.uint32(10).string(message.channel);
+    }
+    for (const v of message.values) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Gather {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseGather() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.channel = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.values.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseDone(): Done {
   return { step: 0, weightsDigest: "" };
 }
@@ -2653,6 +2908,95 @@ export const RecoveryClient = makeGenericClientConstructor(
   service: typeof RecoveryService;
   serviceName: string;
 };
+
+/** Served by rank 0 during an attempt, for ranks that hold shards of the state but do not mount its volume. See ADR 35. */
+export type FilesService = typeof FilesService;
+export const FilesService = {
+  stat: {
+    path: "/hayate.membership.v1.Files/Stat" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: FileRequest): Buffer => Buffer.from(FileRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FileRequest => FileRequest.decode(value),
+    responseSerialize: (value: FileSize): Buffer => Buffer.from(FileSize.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FileSize => FileSize.decode(value),
+  },
+  read: {
+    path: "/hayate.membership.v1.Files/Read" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: FileRequest): Buffer => Buffer.from(FileRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FileRequest => FileRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
+  /** The first message names the file and its size, and the others have its data. */
+  write: {
+    path: "/hayate.membership.v1.Files/Write" as const,
+    requestStream: true as const,
+    responseStream: false as const,
+    requestSerialize: (value: FileRequest): Buffer => Buffer.from(FileRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FileRequest => FileRequest.decode(value),
+    responseSerialize: (value: FileSize): Buffer => Buffer.from(FileSize.encode(value).finish()),
+    responseDeserialize: (value: Buffer): FileSize => FileSize.decode(value),
+  },
+} as const;
+
+export interface FilesServer extends UntypedServiceImplementation {
+  stat: handleUnaryCall<FileRequest, FileSize>;
+  read: handleServerStreamingCall<FileRequest, Chunk>;
+  /** The first message names the file and its size, and the others have its data. */
+  write: handleClientStreamingCall<FileRequest, FileSize>;
+}
+
+export interface FilesClient extends Client {
+  stat(request: FileRequest, callback: (error: ServiceError | null, response: FileSize) => void): ClientUnaryCall;
+  stat(
+    request: FileRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: FileSize) => void,
+  ): ClientUnaryCall;
+  stat(
+    request: FileRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FileSize) => void,
+  ): ClientUnaryCall;
+  read(request: FileRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  read(request: FileRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  /** The first message names the file and its size, and the others have its data. */
+  write(callback: (error: ServiceError | null, response: FileSize) => void): ClientWritableStream<FileRequest>;
+  write(
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: FileSize) => void,
+  ): ClientWritableStream<FileRequest>;
+  write(
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FileSize) => void,
+  ): ClientWritableStream<FileRequest>;
+  write(
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: FileSize) => void,
+  ): ClientWritableStream<FileRequest>;
+}
+
+export const FilesClient = makeGenericClientConstructor(FilesService, "hayate.membership.v1.Files") as unknown as {
+  new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): FilesClient;
+  service: typeof FilesService;
+  serviceName: string;
+};
+
+function longToNumber(int64: { toString(): string }): number {
+  const num = globalThis.Number(int64.toString());
+  if (num > globalThis.Number.MAX_SAFE_INTEGER) {
+    throw new globalThis.Error("Value is larger than Number.MAX_SAFE_INTEGER");
+  }
+  if (num < globalThis.Number.MIN_SAFE_INTEGER) {
+    throw new globalThis.Error("Value is smaller than Number.MIN_SAFE_INTEGER");
+  }
+  return num;
+}
 
 export interface MessageFns<T> {
   encode(message: T, writer?: BinaryWriter): BinaryWriter;

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
+import { type ElementRange, overlap } from '../../checkpoint/shards.ts';
 import { allTensors, type StateLayout, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { formatBytes } from '../../format.ts';
@@ -164,8 +165,13 @@ function concatenated(
   shape: readonly number[],
   parts: StreamedTensor[],
 ): SourceTensor {
-  async function* chunks() {
-    for (const part of parts) yield* part.chunks();
+  async function* chunks(range: ElementRange = { first: 0, end: Infinity }) {
+    let start = 0;
+    for (const part of parts) {
+      const { first, end } = overlap(range, { first: start, end: start + elementsOf(part.shape) });
+      if (first < end) yield* part.chunks({ first: first - start, end: end - start });
+      start += elementsOf(part.shape);
+    }
   }
   const [inputs = 1, outputs = 1] = shape.slice(-2);
   return { name, shape, chunks, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };

@@ -1,3 +1,4 @@
+import { rangeOf } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
@@ -13,6 +14,8 @@ export interface InitializeRequest {
   state: TrainingState;
   /** Set if the weights come from rank 0. */
   slotsOnly?: boolean;
+  /** Downloads the initial weights, but does not read them. */
+  opensOnly?: boolean;
   initialWeights?: { source: string; context: WeightSourceContext };
 }
 
@@ -25,7 +28,7 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
-  { state, slotsOnly = false, initialWeights }: InitializeRequest,
+  { state, slotsOnly = false, opensOnly = false, initialWeights }: InitializeRequest,
   onDownload?: (progress: DownloadProgress) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
@@ -39,10 +42,11 @@ export async function initialize(
   }
   const { source } = initialWeights;
   const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
+  if (opensOnly) return { kind: 'initialized' };
   try {
-    for (const { name, data } of allTensors(state)) {
-      const tensor = fit.sources.get(name);
-      if (tensor !== undefined) await readTensor(tensor, data);
+    for (const target of allTensors(state)) {
+      const tensor = fit.sources.get(target.name);
+      if (tensor !== undefined) await readTensor(tensor, target.data, rangeOf(target).first);
     }
   } catch (cause) {
     throw weightsError(source, cause);

@@ -35,7 +35,7 @@ export type ToCompute =
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
-  /** Train from `state`, which is bitwise identical on all ranks. */
+  /** Train from `state`, whose replicated tensors are bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
   /**
    * Stop after `afterStep` steps. The response is `finished`. All ranks get the same step, so that none waits for a
@@ -44,6 +44,7 @@ export type ToCompute =
   | { kind: 'stop'; afterStep: number }
   /** The group's validation decision. */
   | { kind: 'validationDecision'; decision: ValidationOutcome }
+  | { kind: 'snapshotDecision'; isAgreed: boolean }
   | StoreResponse;
 
 /** This rank's GPU is connected to all peers. */
@@ -58,6 +59,8 @@ export type FromCompute =
   | { kind: 'compiling'; progress: CompileProgress }
   | { kind: 'tokenizing'; rows: number }
   | { kind: 'downloading'; progress: DownloadProgress }
+  /** See `RunRequest.agreeOnSnapshot`. The response is `snapshotDecision`. */
+  | { kind: 'snapshotProposal'; isReady: boolean }
   | StoreRequest
   | IdentifiedBuild
   | Connected

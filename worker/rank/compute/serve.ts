@@ -1,6 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { byteChunks, smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
+import { byteChunks, hasShardedWeights, shardCount, smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';
 import { bucketBytes } from '../../communication/types.ts';
 import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
@@ -68,6 +68,7 @@ class Compute {
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
+  #snapshotDecision = Promise.withResolvers<boolean>();
   /** Set while training waits for a validation decision. */
   #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
@@ -111,6 +112,8 @@ class Compute {
         // is the exception: every rank runs it.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
+      case 'snapshotDecision':
+        return this.#snapshotDecision.resolve(message.isAgreed);
       case 'validationDecision':
         this.#pendingValidation?.resolve(message.decision);
     }
@@ -160,6 +163,7 @@ class Compute {
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
       ...(config.rank === 0 && rank0Info(compiled, built)),
+      ...((config.rank === 0 || hasShardedWeights(built.layout)) && initialWeightsOf(compiled)),
       ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
   }
@@ -191,16 +195,17 @@ class Compute {
     this.#stepsDone = state.step;
     this.#snapshotLock.acquire();
     const isLarge = totalBytes(state.tensors) > smallStateBytes;
-    if (isLarge && config.rank === 0) this.#pin(state);
+    const isSharded = shardCount(state) !== undefined;
+    if (isLarge && (config.rank === 0 || isSharded)) this.#pin(state);
     const finished = await runTraining({
       training,
-      snapshotLock: isLarge ? this.#snapshotLock : undefined,
+      // Without the lock, a saver may drop a queued state that the savers of other ranks write.
+      snapshotLock: isLarge || isSharded ? this.#snapshotLock : undefined,
+      agreeOnSnapshot: isSharded ? (isReady) => this.#proposeSnapshot(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
       state,
       rank: config.rank,
       worldSize: config.worldSize,
-      // NCCL gives rank r the r-th shard, wherever it runs.
-      ranksPerHost: training.request.engine.allReduce?.usesCollectives ? 1 : config.processesPerWorker,
       steps,
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
@@ -226,6 +231,12 @@ class Compute {
         message: `checkpoints will pause training for longer: ${(error as Error).message}`,
       });
     }
+  }
+
+  #proposeSnapshot(isReady: boolean): Promise<boolean> {
+    this.#snapshotDecision = Promise.withResolvers();
+    this.#post({ kind: 'snapshotProposal', isReady });
+    return this.#snapshotDecision.promise;
   }
 
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
@@ -269,23 +280,17 @@ function readData(
   return reading;
 }
 
-/** Build info that only rank 0 needs, for initial weights, checkpoints and reports. */
-function rank0Info(
-  { model, plan, graph, request, initializers }: CompiledTraining,
-  { stockPeakBytes }: BuildSummary,
-): Partial<BuildSummary> {
-  const { program, parameters } = request;
-  const initialWeights = initialWeightsSource(program, parameters, model);
+/** Build info that only rank 0 needs, for checkpoints and reports. */
+function rank0Info({ model, plan, graph }: CompiledTraining, { stockPeakBytes }: BuildSummary): Partial<BuildSummary> {
+  return { model, layerNames: layerNames(graph), stepMemory: { ...memoryProfile(plan, graph), stockPeakBytes } };
+}
+
+function initialWeightsOf({ model, request, initializers }: CompiledTraining): Partial<BuildSummary> {
+  const initialWeights = initialWeightsSource(request.program, request.parameters, model);
   const { pretrained } = model;
   if (pretrained !== undefined && initialWeights === pretrained.source?.name)
     checkDeclaredSize(pretrained, initializers);
-  const stepMemory = { ...memoryProfile(plan, graph), stockPeakBytes };
-  return {
-    model,
-    layerNames: layerNames(graph),
-    stepMemory,
-    ...(initialWeights !== undefined && { initialWeights }),
-  };
+  return initialWeights === undefined ? {} : { initialWeights };
 }
 
 function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
