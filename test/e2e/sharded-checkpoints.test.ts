@@ -16,9 +16,11 @@ describe('workers with a sharded state @native', function () {
   afterEach(() => rig.close());
 
   /** As in a cluster with checkpoint.volumeClaimName. */
-  const volumeOnRank0 = () => range(3).map((worker) => ({ HAYATE_VOLUME: worker === 0 ? rig.directory : `${rig.directory}/pod` }));
+  const volumeOnRank0 = () =>
+    range(3).map((worker) => ({ HAYATE_VOLUME: worker === 0 ? rig.directory : `${rig.directory}/pod` }));
   const files = (pattern: string) => globSync(`${rig.directory}/checkpoints/${pattern}`).sort();
-  const exported = (name: string) => readFileSync(`${rig.directory}/checkpoints/models/default/${name}/model.safetensors`);
+  const exported = (name: string) =>
+    readFileSync(`${rig.directory}/checkpoints/models/default/${name}/model.safetensors`);
 
   it('save through rank 0 if only it has the volume, and pass over a truncated shard', async () => {
     const job: WorkerGroupOptions = { worldSize: 2, steps: 8, everySteps: 5, env, envByWorker: volumeOnRank0() };

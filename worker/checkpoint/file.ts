@@ -23,7 +23,10 @@ export interface ReadableFile {
  * forever, and opening a device may have side effects.
  * @throws StorageError if the storage is unavailable
  */
-export async function openFile(file: string, storage: FileAccess): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
+export async function openFile(
+  file: string,
+  storage: FileAccess,
+): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
   const fail = (cause: unknown): never => {
     throw storageError(path.dirname(file), `read ${path.basename(file)}`, cause);
   };

@@ -37,7 +37,8 @@ export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
-  newest?: CheckpointFile & Pick<Layout, 'frozen'> & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
+  newest?: CheckpointFile &
+    Pick<Layout, 'frozen'> & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
   /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
   frozenProblem?: string;
   /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */

@@ -87,7 +87,14 @@ function split({ file, label, offset, sha256, ...part }: Block, range: ElementRa
     const first = part.first + at * blockElements;
     if (first >= wanted.end) return blocks;
     const end = Math.min(first + blockElements, part.end);
-    blocks.push({ file, label, first, end, offset: offset + at * blockBytes, sha256: sha256.slice(64 * at, 64 * (at + 1)) });
+    blocks.push({
+      file,
+      label,
+      first,
+      end,
+      offset: offset + at * blockBytes,
+      sha256: sha256.slice(64 * at, 64 * (at + 1)),
+    });
   }
 }
 

@@ -31,7 +31,11 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
 /** Rejected samples are replaced from a sequential generator, so each block of this many values has its own. */
 const normalBlock = 2 ** 14;
 
-function fillNormal({ mean, scale, limit, key }: Required<Exclude<Fill, number>>, target: Float32Array, first: number): void {
+function fillNormal(
+  { mean, scale, limit, key }: Required<Exclude<Fill, number>>,
+  target: Float32Array,
+  first: number,
+): void {
   const block = new Float32Array(normalBlock);
   const end = first + target.length;
   for (let start = first - (first % normalBlock); start < end; start += normalBlock) {

@@ -7,7 +7,14 @@ import { chunksOf, type FileAccess } from '../storage/storage.ts';
 import { codeOf } from '../storage/storage-error.ts';
 import { channelOptions } from './channel.ts';
 import { chunkBytes, stream } from './coordinator.ts';
-import { type Chunk, type FileRequest, type FileSize, FilesClient, type FilesServer, FilesService } from './generated/control.ts';
+import {
+  type Chunk,
+  type FileRequest,
+  type FileSize,
+  FilesClient,
+  type FilesServer,
+  FilesService,
+} from './generated/control.ts';
 
 /** Fits the header of a checkpoint. */
 const maxReadBytes = 128 << 20;
@@ -51,12 +58,20 @@ export function serveFiles(
     return { bytes: first.bytes };
   };
   server.addService(FilesService, {
-    stat: ({ request }, done) => void stat(request).then((size) => done(null, size), (error) => done(statusOf(error))),
+    stat: ({ request }, done) =>
+      void stat(request).then(
+        (size) => done(null, size),
+        (error) => done(statusOf(error)),
+      ),
     read: (call) => {
       call.on('error', () => {});
       read(call).catch((error: unknown) => call.emit('error', statusOf(error)));
     },
-    write: (call, done) => void write(call).then((size) => done(null, size), (error) => done(statusOf(error))),
+    write: (call, done) =>
+      void write(call).then(
+        (size) => done(null, size),
+        (error) => done(statusOf(error)),
+      ),
   } satisfies FilesServer);
   return () => server.removeService(FilesService);
 }

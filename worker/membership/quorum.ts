@@ -69,7 +69,10 @@ export type Quorum = { joined: ByRank<Joined> } & (
 );
 
 /** Messages that change the quorum after the hello. */
-type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' | 'gather' }>;
+type LaterMessage = Exclude<
+  MemberMessage,
+  { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' | 'gather' }
+>;
 
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }

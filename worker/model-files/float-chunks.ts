@@ -28,7 +28,11 @@ export function storedBytes({ type, elements }: StoredValues): number {
 }
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */
-export async function* floatChunks(file: ReadableFile, values: StoredValues, range?: ElementRange): AsyncGenerator<Float32Array> {
+export async function* floatChunks(
+  file: ReadableFile,
+  values: StoredValues,
+  range?: ElementRange,
+): AsyncGenerator<Float32Array> {
   const { type, quantization } = values;
   const { first = 0, end = values.elements } = range ?? {};
   const [offset, elements] = [values.offset + storedBytes({ ...values, elements: first }), end - first];

@@ -2,7 +2,14 @@ import { withFile } from '../checkpoint/file.ts';
 import { openFrozen } from '../checkpoint/frozen.ts';
 import { rangeOf } from '../checkpoint/shards.ts';
 import { smallStateBytes, totalBytes } from '../checkpoint/state-buffer.ts';
-import { CorruptError, loadTensors, openTensors, readLayout, type StoredTensor, streamTensor } from '../checkpoint/tensor-file.ts';
+import {
+  CorruptError,
+  loadTensors,
+  openTensors,
+  readLayout,
+  type StoredTensor,
+  streamTensor,
+} from '../checkpoint/tensor-file.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { Storage } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
@@ -21,10 +28,7 @@ export interface CheckpointModel {
  * one are read and verified when they are used.
  * @throws StorageError if the file is unusable
  */
-export async function readModel(
-  file: string,
-  storage: Storage,
-): Promise<CheckpointModel> {
+export async function readModel(file: string, storage: Storage): Promise<CheckpointModel> {
   const result = await withFile(file, storage, async (opened) => {
     const layout = await readLayout(opened);
     if (!layout.ok) return layout;
@@ -42,10 +46,7 @@ export async function readModel(
   return result;
 }
 
-async function weightsOf(
-  file: string,
-  stored: readonly StoredTensor[],
-): Promise<ModelTensor[]> {
+async function weightsOf(file: string, stored: readonly StoredTensor[]): Promise<ModelTensor[]> {
   if (totalBytes(stored) > smallStateBytes) return stored.map((tensor) => streamed(file, tensor));
   const loaded = stored.map(({ name, shape }) => ({ name, shape, data: new Float32Array(elementsOf(shape)) }));
   const problem = await loadTensors(stored, loaded);

@@ -19,7 +19,10 @@ export type SourceTensor = ModelTensor & {
   addend?: ModelTensor | undefined;
 };
 
-export function valuesOf(tensor: ModelTensor, range?: ElementRange): Iterable<Float32Array> | AsyncIterable<Float32Array> {
+export function valuesOf(
+  tensor: ModelTensor,
+  range?: ElementRange,
+): Iterable<Float32Array> | AsyncIterable<Float32Array> {
   return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
 }
 

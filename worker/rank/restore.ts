@@ -115,7 +115,11 @@ function refusal(
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
-async function outcomeOf(context: Context, { state, newest }: CheckpointSearch, { onPeers }: Requirements): Promise<RunResult | undefined> {
+async function outcomeOf(
+  context: Context,
+  { state, newest }: CheckpointSearch,
+  { onPeers }: Requirements,
+): Promise<RunResult | undefined> {
   const { config } = context;
   if (config.rank !== 0 || newest === undefined || state === undefined) return undefined;
   const gather = async (own: string) => [own, ...((await onPeers?.({ kind: 'digest', part: 'weights' })) ?? [])];

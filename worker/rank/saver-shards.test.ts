@@ -32,7 +32,9 @@ const valueOf = (name: string, step: number, element: number) => element + name.
 function buffers(layout: StateLayout, count: number, worldSize = count): TrainingState[] {
   return Array.from({ length: worldSize }, (_, rank) => {
     const shard = { index: rank % count, count };
-    return allocateState(mapTensors(layout, (each) => (count === 1 || each.name === 'bias' ? each : { ...each, shard })));
+    return allocateState(
+      mapTensors(layout, (each) => (count === 1 || each.name === 'bias' ? each : { ...each, shard })),
+    );
   });
 }
 
@@ -46,7 +48,8 @@ function filled(states: TrainingState[], step: number): TrainingState[] {
 
 function assertValues(name: string, step: number, parts: readonly Float32Array[], elements: number): void {
   let at = 0;
-  for (const part of parts) for (const value of part) if (value !== valueOf(name, step, at++)) assert.fail(`${name}[${at - 1}]`);
+  for (const part of parts)
+    for (const value of part) if (value !== valueOf(name, step, at++)) assert.fail(`${name}[${at - 1}]`);
   assert.equal(at, elements);
 }
 
@@ -72,7 +75,8 @@ describe('checkpoints of a sharded state', function () {
         const round = rounds.get(channel) ?? { values: [], done: Promise.withResolvers() };
         rounds.set(channel, round);
         round.values[rank] = value;
-        if (Object.keys(round.values).length === states.length && rounds.delete(channel)) round.done.resolve(round.values);
+        if (Object.keys(round.values).length === states.length && rounds.delete(channel))
+          round.done.resolve(round.values);
         return Promise.race([round.done.promise, failed.promise]);
       };
       saver.setWriters({ rank, files: storage, allGather });
@@ -86,7 +90,11 @@ describe('checkpoints of a sharded state', function () {
     return { save, saver: savers[0]! };
   }
 
-  function restore([initial, ...others]: TrainingState[], storage = defaultStorage, initialize?: () => Promise<unknown>) {
+  function restore(
+    [initial, ...others]: TrainingState[],
+    storage = defaultStorage,
+    initialize?: () => Promise<unknown>,
+  ) {
     const onPeers = (task: ShardTask) => Promise.all(others.map((state) => runShardTask(task, state, storage)));
     return readNewest(directory, { jobUid: 'job', initial: initial!, steps: 99, onPeers, initialize }, storage);
   }
@@ -97,20 +105,31 @@ describe('checkpoints of a sharded state', function () {
     assert.equal(found.state?.step, step);
     for (const [at, { name, shape }] of allTensors(layout).entries()) {
       const parts = states.slice(0, name === 'bias' ? 1 : count).map((state) => allTensors(state)[at]!.data);
-      assertValues(name, step, parts, shape.reduce((a, b) => a * b));
+      assertValues(
+        name,
+        step,
+        parts,
+        shape.reduce((a, b) => a * b),
+      );
     }
     return found;
   }
 
   it('resume with any number of shards, also of tensors with fewer elements than that', async () => {
     const counts = fc.integer({ min: 1, max: 5 });
-    const property = fc.asyncProperty(fc.integer({ min: 1, max: 30 }), counts, counts, fc.boolean(), async (elements, before, after, isHybrid) => {
-      rmSync(`${directory}/job`, { recursive: true, force: true });
-      const layout = layoutOf(elements);
-      await (await openSavers(buffers(layout, before, isHybrid ? 2 * before : before))).save(7);
-      assert.equal(files('step-7.shard-*').length, before === 1 ? 0 : before);
-      await assertRestores(layout, after, 7);
-    });
+    const property = fc.asyncProperty(
+      fc.integer({ min: 1, max: 30 }),
+      counts,
+      counts,
+      fc.boolean(),
+      async (elements, before, after, isHybrid) => {
+        rmSync(`${directory}/job`, { recursive: true, force: true });
+        const layout = layoutOf(elements);
+        await (await openSavers(buffers(layout, before, isHybrid ? 2 * before : before))).save(7);
+        assert.equal(files('step-7.shard-*').length, before === 1 ? 0 : before);
+        await assertRestores(layout, after, 7);
+      },
+    );
     await fc.assert(property, { numRuns: 15 });
   });
 
@@ -130,12 +149,24 @@ describe('checkpoints of a sharded state', function () {
         return defaultStorage.read(file, offset, target);
       },
     });
-    await runShardTask({ kind: 'load', file: files('step-1.safetensors')[0]!, part: 'tensors' }, buffers(layout, 16)[1]!, counting);
-    assert.deepEqual(reads.filter((bytes) => bytes > 4096), [blockBytes]);
+    await runShardTask(
+      { kind: 'load', file: files('step-1.safetensors')[0]!, part: 'tensors' },
+      buffers(layout, 16)[1]!,
+      counting,
+    );
+    assert.deepEqual(
+      reads.filter((bytes) => bytes > 4096),
+      [blockBytes],
+    );
 
     const folder = await saver.writeModel({ namespace: 'a', name: 'net' }, { ...states[0]!, step: 1 }, history);
     const bytes = readFileSync(`${folder}/model.safetensors`);
-    assertValues('kernel', 1, [new Float32Array(bytes.buffer, bytes.byteOffset + bytes.length - 4 * elements, elements)], elements);
+    assertValues(
+      'kernel',
+      1,
+      [new Float32Array(bytes.buffer, bytes.byteOffset + bytes.length - 4 * elements, elements)],
+      elements,
+    );
   });
 
   it('name a missing, truncated, corrupt or foreign shard, and fall back to the previous checkpoint', async () => {
@@ -148,15 +179,24 @@ describe('checkpoints of a sharded state', function () {
     const damages: [() => void, string][] = [
       [() => rmSync(file), 'shard NAME: it does not exist'],
       [() => truncateSync(file, intact.length - 1), 'shard NAME: truncated in tensor bias/m'],
-      [() => writeFileSync(file, Buffer.from(intact).fill(9, intact.length - 1)), 'checksum mismatch in tensor bias/m of shard NAME'],
-      [() => writeFileSync(file, readFileSync(files('step-1.shard-2-*')[0]!)), 'shard NAME: it belongs to another checkpoint'],
+      [
+        () => writeFileSync(file, Buffer.from(intact).fill(9, intact.length - 1)),
+        'checksum mismatch in tensor bias/m of shard NAME',
+      ],
+      [
+        () => writeFileSync(file, readFileSync(files('step-1.shard-2-*')[0]!)),
+        'shard NAME: it belongs to another checkpoint',
+      ],
     ];
     for (const [damage, reason] of damages) {
       writeFileSync(file, intact);
       damage();
       for (const count of [1, 2, 3]) {
         const { skipped } = await assertRestores(layout, count, 1);
-        assert.deepEqual(skipped.map((each) => each.reason), [reason.replace('NAME', basename(file))]);
+        assert.deepEqual(
+          skipped.map((each) => each.reason),
+          [reason.replace('NAME', basename(file))],
+        );
       }
     }
   });
@@ -192,12 +232,15 @@ describe('checkpoints of a sharded state', function () {
       rmSync(`${directory}/job`, { recursive: true, force: true });
       let [changes, committed] = [0, 0];
       const mortal = new Proxy(defaultStorage, {
-        get: (storage, method: 'write') => async (file: string, ...rest: [never]) => {
-          if (['write', 'remove'].includes(method) && !file.endsWith('job.json') && changes++ >= survived) throw new Error('killed');
-          const result: unknown = await storage[method](file, ...rest);
-          if (method === 'write') committed = Number(/step-(\d)\.safetensors/.exec(file)?.[1] ?? committed);
-          return result;
-        },
+        get:
+          (storage, method: 'write') =>
+          async (file: string, ...rest: [never]) => {
+            if (['write', 'remove'].includes(method) && !file.endsWith('job.json') && changes++ >= survived)
+              throw new Error('killed');
+            const result: unknown = await storage[method](file, ...rest);
+            if (method === 'write') committed = Number(/step-(\d)\.safetensors/.exec(file)?.[1] ?? committed);
+            return result;
+          },
       });
       const first = await openSavers(buffers(layout, 2), { storage: mortal, keep: 1 });
       for (const step of [1, 2]) {
@@ -211,7 +254,10 @@ describe('checkpoints of a sharded state', function () {
       await second.save(3, 'saveBest');
       await second.save(3);
       const stems = files('*.safetensors').map((file) => /job\/(.*?)(-\w{16})?\./.exec(file)![1]);
-      assert.deepEqual(stems, ['2/best', '2/step-3', 'frozen'].flatMap((stem) => [stem, stem, stem]));
+      assert.deepEqual(
+        stems,
+        ['2/best', '2/step-3', 'frozen'].flatMap((stem) => [stem, stem, stem]),
+      );
     }
   });
 });

@@ -4,7 +4,13 @@ import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
 import type { History } from '../checkpoint/history.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
-import { attemptDirectory, beginAttempt, bestName, checkpointName, listCheckpoints } from '../checkpoint/job-directory.ts';
+import {
+  attemptDirectory,
+  beginAttempt,
+  bestName,
+  checkpointName,
+  listCheckpoints,
+} from '../checkpoint/job-directory.ts';
 import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import { type ShardWriters, writeShards } from '../checkpoint/shard-files.ts';
@@ -176,10 +182,9 @@ export class Saver {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen } = this.#frozen;
-    const model =
-      hasShardedWeights({ ...state, frozen })
-        ? { ...(await readModel(this.#saved!.file, storage)).model, history }
-        : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
+    const model = hasShardedWeights({ ...state, frozen })
+      ? { ...(await readModel(this.#saved!.file, storage)).model, history }
+      : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
     // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {

@@ -187,7 +187,9 @@ class Attempt {
     this.#tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);
     this.#cleaning = cleanUpDeletedJobs(this.#context);
-    const { finished, weightsDigest } = await this.#failure.race(train(build.compute, agreed, retained.snapshots, this.#shards));
+    const { finished, weightsDigest } = await this.#failure.race(
+      train(build.compute, agreed, retained.snapshots, this.#shards),
+    );
     if (finished.stoppedEarly !== undefined)
       log.info(`stopped early after step ${finished.state.step}: ${finished.stoppedEarly}`);
     telemetry.ended(finished, weightsDigest);
@@ -304,9 +306,10 @@ class Attempt {
       case 'validationReport':
         return this.#group?.member.reportValidation(report.measured);
       case 'snapshotProposal':
-        return void this.#failure
-          .race(this.#shards!.allGather('snapshot', String(report.isReady)))
-          .then((answers) => this.#resources.build.compute.answerProposal(!answers.includes('false')), () => {});
+        return void this.#failure.race(this.#shards!.allGather('snapshot', String(report.isReady))).then(
+          (answers) => this.#resources.build.compute.answerProposal(!answers.includes('false')),
+          () => {},
+        );
       case 'snapshot':
         log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
         return this.#saver?.save(this.#tracker.attachTo(report.state), telemetry.history);

@@ -183,7 +183,10 @@ export class Weights {
    * @param targets the tensors to overwrite. By default, all tensors are copied to new memory.
    */
   save(step: number, targets?: readonly StateTensor[]): TrainingState {
-    const allocate = ({ tensor }: { tensor: StateTensor }) => ({ ...tensor, data: new Float32Array(tensor.data.length) });
+    const allocate = ({ tensor }: { tensor: StateTensor }) => ({
+      ...tensor,
+      data: new Float32Array(tensor.data.length),
+    });
     const tensors = targets ?? [...this.#held.values()].map(allocate);
     download(
       this.#engine,

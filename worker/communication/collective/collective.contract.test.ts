@@ -143,7 +143,8 @@ describe('the phases of two-shot', () => {
     )
     .map(([shape, lines, isHybrid]) => {
       const { worldSize, ranksPerHost } = shape;
-      const shards = isHybrid && [2, 4].includes(ranksPerHost) && worldSize % ranksPerHost === 0 ? ranksPerHost : worldSize;
+      const shards =
+        isHybrid && [2, 4].includes(ranksPerHost) && worldSize % ranksPerHost === 0 ? ranksPerHost : worldSize;
       return { ...shape, shards, elements: 16 * lines * shards };
     });
 

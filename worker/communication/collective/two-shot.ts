@@ -22,7 +22,11 @@ export function program(shape: CollectiveShape): Step[] {
 }
 
 /** All-reduces a range of the bucket among this rank's `groups`. */
-export function allReduceAmong(groups: readonly Group[], range: Chunk, { chunkElements, rank }: CollectiveShape): Step[] {
+export function allReduceAmong(
+  groups: readonly Group[],
+  range: Chunk,
+  { chunkElements, rank }: CollectiveShape,
+): Step[] {
   const chunksByOwner = partsOf(range, groups[0]!.length).map(({ offset, length }) =>
     chunks(offset, offset + length, chunkElements),
   );

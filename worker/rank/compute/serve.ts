@@ -1,6 +1,12 @@
 import type { MessagePort } from 'node:worker_threads';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { byteChunks, hasShardedWeights, shardCount, smallStateBytes, totalBytes } from '../../checkpoint/state-buffer.ts';
+import {
+  byteChunks,
+  hasShardedWeights,
+  shardCount,
+  smallStateBytes,
+  totalBytes,
+} from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';
 import { bucketBytes } from '../../communication/types.ts';
 import { buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
