@@ -170,7 +170,7 @@ export const trainingJobSpec = z
           .max(86_400)
           .default(900)
           .describe(
-            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
+            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
           ),
       })
       .default({ startupSeconds: 900 })
@@ -325,6 +325,10 @@ export const trainingJobStatus = z.object({
     .describe(
       'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
     ),
+  preparation: z
+    .object({ attempt: z.int32(), tokenizedRows: z.int().optional(), downloadedBytes: z.int().optional(), time })
+    .optional()
+    .describe('Tokenizing of text and download of weights by rank 0 during startup. time: when a count last changed.'),
   scheduling: schedulingStatus.optional(),
   goodput: goodput.optional(),
   progress: progress.optional(),

@@ -644,7 +644,7 @@ spec:
                   properties:
                     startupSeconds:
                       type: integer
-                      description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation. If only some workers are scheduled after this time, the job releases their nodes and retries later.
+                      description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.
                       default: 900
                       minimum: 1
                       maximum: 86400
@@ -872,6 +872,27 @@ spec:
                       minimum: -2147483648
                       maximum: 2147483647
                       format: int32
+                    time:
+                      type: string
+                      format: date-time
+                preparation:
+                  type: object
+                  description: "Tokenizing of text and download of weights by rank 0 during startup. time: when a count last changed."
+                  required:
+                    - attempt
+                    - time
+                  properties:
+                    attempt:
+                      type: integer
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                    tokenizedRows:
+                      type: integer
+                      format: int64
+                    downloadedBytes:
+                      type: integer
+                      format: int64
                     time:
                       type: string
                       format: date-time

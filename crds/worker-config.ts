@@ -202,9 +202,9 @@ export const workerReport = z.object({
   /** Counts of executables, from the start of compilation until training. `step` is not known yet. */
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
   /** Progress of tokenizing text, until compilation or training starts. */
-  tokenizedRows: z.number().optional(),
+  tokenizedRows: z.int().optional(),
   /** Progress of downloading pretrained weights, until training starts. */
-  download: z.object({ bytes: z.number(), totalBytes: z.number() }).optional(),
+  download: z.object({ bytes: z.int(), totalBytes: z.number() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
   firstStepSeconds: z.number().optional(),
   initialWeights,
@@ -236,6 +236,11 @@ export const workerReport = z.object({
   weightsDigest: z.string().optional(),
 });
 export type WorkerReport = z.output<typeof workerReport>;
+
+/** Whether rank 0 is not training, so that its step means nothing. */
+export function isOfStartup({ compilation, tokenizedRows, download, lostPeer }: WorkerReport): boolean {
+  return (compilation ?? tokenizedRows ?? download ?? lostPeer) !== undefined;
+}
 
 /**
  * JSON (at most 4 KiB) that a worker writes to its termination log before it exits. Rank 0 adds its last report, so

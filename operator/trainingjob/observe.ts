@@ -9,7 +9,7 @@ import {
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import type { Network, ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
+import { isOfStartup, type Network, type ReportedValidation, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject } from '../kube/object.ts';
 import type { Cache } from '../kube/store.ts';
@@ -61,6 +61,8 @@ export interface Observed {
   report: Reported | undefined;
   /** Set instead of `report` while rank 0 compiles. */
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
+  /** Set while rank 0 tokenizes text or downloads weights. */
+  preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   /** Set instead of `report` while the workers wait for a replacement. */
   lostPeer: (NonNullable<WorkerReport['lostPeer']> & { attempt: number }) | undefined;
   nowMs: number;
@@ -118,8 +120,9 @@ export function observe(
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
-    report: own !== undefined && (own.compilation ?? own.lostPeer) === undefined ? reported(own) : undefined,
+    report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,
     lostPeer: own?.lostPeer && { ...own.lostPeer, attempt: own.job.attempt },
+    preparation: own && preparationIn(own),
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     nowMs,
     timeLeft,
@@ -194,4 +197,13 @@ function networkOf({ name, nodes, busBytesPerSecond }: Network) {
 /** The status stores decimal numbers as strings. */
 function decimal(value: number, digits = 6): string {
   return String(Number(value.toPrecision(digits)));
+}
+
+function preparationIn({ job, tokenizedRows, download }: WorkerReport): Observed['preparation'] {
+  if (tokenizedRows === undefined && download === undefined) return undefined;
+  return {
+    attempt: job.attempt,
+    ...(tokenizedRows !== undefined && { tokenizedRows }),
+    ...(download && { downloadedBytes: download.bytes }),
+  };
 }

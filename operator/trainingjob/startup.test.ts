@@ -64,6 +64,24 @@ describe('a worker that is stuck at startup', () => {
   });
 });
 
+describe('a job that tokenizes its data and downloads its weights', () => {
+  it('times out only after limits.startupSeconds without progress', () => {
+    const cluster = stuckCluster('ContainerCreating');
+    for (const name of cluster.podNames) cluster.run(name, false);
+    for (const progress of [{ tokenizedRows: 5 }, { tokenizedRows: 9 }, { download: { bytes: 1, totalBytes: 2 } }]) {
+      cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 0, totalSteps: 9, engine: 'xla', ...progress };
+      cluster.reconcile();
+      cluster.nowMs += 800 * second;
+      cluster.reconcile();
+    }
+    const { preparation, progress, failures } = cluster.status;
+    assert.deepEqual([preparation?.downloadedBytes, progress, failures], [1, undefined, undefined]);
+    cluster.nowMs += 100 * second;
+    cluster.reconcile();
+    assert.match(cluster.status.failures?.[0]?.message ?? '', /not ready within limits.startupSeconds/);
+  });
+});
+
 describe('a job that compiles', () => {
   /** Compiles one executable every 800 s. */
   function compiling(executables: number) {

@@ -34,7 +34,7 @@ const mountingMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled, and again whenever compilation progresses. A partially scheduled job releases its nodes `startupSeconds`
+ * scheduled, and again whenever rank 0 reports progress. A partially scheduled job releases its nodes `startupSeconds`
  * after its first worker was scheduled. This also breaks deadlocks with workloads that the operator cannot see.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
@@ -50,7 +50,9 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const condition = mounting?.condition ?? startingCondition(observed.status, size, members, compilation);
   if (times.length === 0) return { kind: 'queued', condition };
   const allScheduled = times.length === size;
-  const progressMs = compilation === undefined ? 0 : Date.parse(compilation.time);
+  const progressMs = Math.max(
+    ...[compilation, preparationOf(observed)].map((each) => (each ? Date.parse(each.time) : 0)),
+  );
   const sinceMs = allScheduled ? Math.max(...times, progressMs) : Math.min(...times);
   const leftMs = observed.timeLeft(allScheduled ? 'startup' : 'scheduling', limitMs, sinceMs);
   if (leftMs > 0) return { kind: 'starting', condition, leftMs: Math.min(leftMs, mounting?.leftMs ?? leftMs) };
@@ -70,6 +72,14 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
   return known?.done === done && known.total === total
     ? known
     : { attempt, done, cached, total, time: timestamp(nowMs) };
+}
+
+/** Like {@link compilationOf}, for tokenizing and downloading. */
+export function preparationOf({ status, preparation: reported, nowMs }: Observed): TrainingJobStatus['preparation'] {
+  const known = status.preparation?.attempt === status.attempt ? status.preparation : undefined;
+  if (reported === undefined || reported.attempt !== status.attempt) return known;
+  const isSame = known?.tokenizedRows === reported.tokenizedRows && known?.downloadedBytes === reported.downloadedBytes;
+  return isSame ? known : { ...reported, time: timestamp(nowMs) };
 }
 
 /** Time at which a pod was scheduled, or undefined if it has no node. */

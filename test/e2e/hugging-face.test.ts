@@ -36,6 +36,7 @@ describe('the SmolLM2 example', function () {
     assert.match(stdout, /"event":"data".*training data: 64 rows/);
     assert.match(page, /training data: 64 rows \(prompt-completion\): \d+ kept.*% padding/);
     assert.match(page, /Before training.*After step \d+/);
+    assert.match(page, /base model<.dt><dd>\w+.SmolLM2-135M at commit \w{40}<.*commands.jsonl<.*peak: 0\.00/s);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
     return Number(after) / Number(before);
   }
@@ -62,6 +63,10 @@ describe('the SmolLM2 example', function () {
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);
     const { base_model_name_or_path: base, revision } = JSON.parse(read('smollm2/adapter_config.json'));
     assert.deepEqual([base, revision], ['test/SmolLM2-135M', commit]);
+
+    assert.match((await hayate('export', 'smollm2', '--merge', '--overwrite')).stdout, /merged model after/);
+    const merged = ['config.json', 'index.html', 'model.safetensors', 'tokenizer.json'];
+    assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), merged);
   });
 
   it('lowers the validation loss on two workers @long', async () => {

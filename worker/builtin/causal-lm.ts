@@ -89,7 +89,7 @@ async function validationDocuments({ data, validationData, format }: Parameters)
   const documents: Document[] = [];
   let index = 0;
   let detected: TextFormat | undefined;
-  for (const file of openFiles(validationData ?? data, textExtensions, {})) {
+  for (const file of await openFiles(validationData ?? data, textExtensions, {})) {
     for await (const { value } of readRows(file, { columns: columnsOf({ format }), sampleBy: 'line', skip() {} })) {
       detected ??= detectFormat(value, { format });
       if (validationData === undefined && index++ % validationStride > 0) continue;

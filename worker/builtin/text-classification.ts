@@ -75,7 +75,7 @@ async function valuesInData(parameters: Parameters): Promise<string[]> {
   const { data: location, labelColumn, classes } = parameters;
   const scan = async () => {
     const values = new Set<string>();
-    for (const file of openFiles(location, textExtensions, {})) {
+    for (const file of await openFiles(location, textExtensions, {})) {
       for await (const { value: row } of readRows(file, { columns: [labelColumn], sampleBy: 'line', skip() {} })) {
         const value = (isRecord(row) ? row[labelColumn] : undefined) ?? '';
         if (typeof value !== 'object' && value !== '' && values.size <= maxClasses) values.add(String(value as string));

@@ -55,6 +55,8 @@ export const historySchema = z.object({
   warnings: reportedWarnings.optional(),
   /** What became of the rows of each text dataset. */
   data: z.array(z.string()).optional(),
+  /** The hyperparameters, as names and values. */
+  recipe: z.record(z.string(), z.string()).optional(),
   predictions: predictions.optional(),
   memory: stepMemory.optional(),
   /** Profiled steps of rank 0. */

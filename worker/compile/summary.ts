@@ -49,6 +49,8 @@ export interface BuildSummary extends PlanSummary {
   model?: SavedModel;
   /** Only on rank 0, which writes the report. */
   stepMemory?: StepMemory;
+  /** The optimizer's options as text. Only on rank 0, for the report. */
+  optimizer?: Record<string, string>;
   /** The program's `initialWeights`. Only on rank 0, which broadcasts its state, unless weights are sharded. */
   initialWeights?: string;
   /** What became of the rows of each text dataset. */

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { mock } from 'node:test';
 import { failureOf } from '../errors/classify.ts';
 import type { FeedSpec } from './batch.ts';
 import { DataThread, type DataTimeouts } from './data-thread.ts';
@@ -125,6 +126,26 @@ describe('the data thread @integration', () => {
     );
     assert.match(message, /has not yielded the batch of step 2 in 0\.5 s/);
     assert.match(warnings.at(-1) ?? '', /step 2 in 0\.1 s; training is waiting for it/);
+  });
+
+  it('restarts its timeout whenever tokenizing progresses', async () => {
+    const data = `async *data() {
+        const { dataScope } = await import('${new URL('./scope.ts', import.meta.url).href}');
+        for (const rows of [1, 2, 2, 2, 3]) dataScope().progress(rows);
+        for (;;) yield { x: new Float32Array(2), y: new Int32Array(2) };
+      },`;
+    const reported: number[] = [];
+    const onTokenized = (rows: number) => {
+      reported.push(rows);
+      mock.timers.tick(900);
+    };
+    mock.timers.enable({ apis: ['setTimeout'] });
+    try {
+      await (await open(data, { openMs: 1000, onTokenized })).close();
+    } finally {
+      mock.timers.reset();
+    }
+    assert.deepEqual(reported, [1, 2, 3]);
   });
 
   it('reports data that calls process.exit', async () => {

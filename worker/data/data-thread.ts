@@ -17,7 +17,7 @@ export interface DataTimeouts {
   /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
   warn: (message: string) => void;
-  /** Called every few seconds while text is tokenized. */
+  /** Called every few seconds while tokenizing progresses, which also restarts the timeouts. */
   onTokenized?: (rows: number) => void;
 }
 
@@ -31,6 +31,9 @@ export class DataThread implements DataSource {
   readonly #opened = Promise.withResolvers<this>();
   readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
   readonly #queues = new Set<BatchQueue>();
+  /** One for each pending read. */
+  readonly #restarts = new Set<() => void>();
+  #tokenizedRows: number | undefined;
   #hasExited = false;
   /** Buffer of a drained queue, reused for the next validation pass. */
   #spare: SharedArrayBuffer | undefined;
@@ -111,17 +114,32 @@ export class DataThread implements DataSource {
       warn(`${late(slowMs)}; training is waiting for it`);
       timer = setTimeout(onTimeout, maxMs - slowMs);
     };
-    let timer = maxMs > slowMs ? setTimeout(warnSlow, slowMs) : setTimeout(onTimeout, maxMs);
+    let timer: NodeJS.Timeout | undefined;
+    const restart = () => {
+      clearTimeout(timer);
+      timer = maxMs > slowMs ? setTimeout(warnSlow, slowMs) : setTimeout(onTimeout, maxMs);
+    };
+    restart();
+    this.#restarts.add(restart);
     try {
       return await pending;
     } finally {
       clearTimeout(timer);
+      this.#restarts.delete(restart);
     }
+  }
+
+  /** A rank that waits for another's tokens reports that one's count, even if it is stuck. */
+  #onTokenized(rows: number): void {
+    if (rows === this.#tokenizedRows) return;
+    this.#tokenizedRows = rows;
+    for (const restart of this.#restarts) restart();
+    this.#timeouts.onTokenized?.(rows);
   }
 
   #onMessage(message: FromData): void {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
-    if (message.kind === 'tokenizing') return this.#timeouts.onTokenized?.(message.rows);
+    if (message.kind === 'tokenizing') return this.#onTokenized(message.rows);
     if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));

@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { availableParallelism } from 'node:os';
 import { withoutSeed } from '../program/seeded-random.ts';
 import { SkipBudget } from './sample-error.ts';
 
@@ -12,8 +13,17 @@ export interface DataSummary {
   sample: string;
 }
 
+/** What reading data takes from the process. */
+export interface Host {
+  env: Readonly<Record<string, string | undefined>>;
+  /** Milliseconds since 1970, comparable with the times of files. */
+  clock: () => number;
+  cores: number;
+}
+
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
 export interface DataScope {
+  host: Host;
   /** For streams and index scans. An indexed dataset throws a SampleError from `getItem` instead. */
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
@@ -41,6 +51,7 @@ export function createScope(
     logged.add(message);
   };
   return {
+    host: { env: process.env, clock: Date.now, cores: availableParallelism() },
     skip: new SkipBudget(maxSkippedSamples, log).skip,
     warn,
     progress,
@@ -64,6 +75,11 @@ export function dataScope(): DataScope {
  */
 export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
   const { shared } = dataScope();
-  if (!shared.has(key)) shared.set(key, withoutSeed(create));
+  if (!shared.has(key)) {
+    const value = withoutSeed(create);
+    shared.set(key, value);
+    // The program may catch the error, so it must not reach the loader threads.
+    if (value instanceof Promise) value.catch(() => shared.delete(key));
+  }
   return shared.get(key) as T;
 }

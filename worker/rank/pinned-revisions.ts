@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { readJson } from '../checkpoint/file.ts';
 import { jobDirectory } from '../checkpoint/job-directory.ts';
-import type { PinRevision } from '../model-files/hugging-face/hub/revisions.ts';
+import type { PinRevision } from '../data/shards/revisions.ts';
 import { joinLocation } from '../storage/location.ts';
 import { storageError } from '../storage/storage-error.ts';
 import type { Context } from './context.ts';
@@ -30,7 +30,7 @@ export function openPinnedRevisions(context: Context): PinRevision {
     if (commit === undefined) return undefined;
     commits[revision] = commit;
     await storage.write(fileOf(own), [Buffer.from(JSON.stringify(commits))]).catch((cause: unknown) => {
-      throw storageError(own.directory, 'record the commit of the Hub model', cause);
+      throw storageError(own.directory, 'record a commit of the Hub', cause);
     });
     context.log.info(`this job uses commit ${commit} for ${revision}`);
     return commit;

@@ -278,6 +278,7 @@ class Attempt {
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.compiling(report.progress);
       case 'tokenizing':
+        this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.tokenizing(report.rows);
       case 'downloading':
         this.#group?.coordinator?.restartStartupTimeout();

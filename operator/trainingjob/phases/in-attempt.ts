@@ -19,7 +19,7 @@ import type { Observed } from '../observe.ts';
 import { isAwaited, removePods } from '../removal.ts';
 import { causeGraceMs, indexOf, isUp, rootCause } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
-import { checkStartup, compilationOf, type Member } from '../startup.ts';
+import { checkStartup, compilationOf, type Member, preparationOf } from '../startup.ts';
 import {
   abandonRecovery,
   allowAvoidedNodes,
@@ -92,15 +92,16 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 
   const conditions =
     startup === undefined ? runningConditions(attempt) : [accepted, withOverdue(startup.condition, removal.overdue)];
-  const compilation = compilationOf(observed);
+  const [compilation, preparation] = [compilationOf(observed), preparationOf(observed)];
   const isRejoining = status.recovery !== undefined && !isRunning;
   // Survivors become unready and ready one by one, which must not cost a status write each.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
-  const next = completeStatus(observed, { ...status, ...(compilation && { compilation }), workers }, [
-    ...conditions,
-    ...volumeCondition(job, members, settings),
-  ]);
+  const next = completeStatus(
+    observed,
+    { ...status, ...(compilation && { compilation }), ...(preparation && { preparation }), workers },
+    [...conditions, ...volumeCondition(job, members, settings)],
+  );
   const began = isRunning && !isTrue(status, 'Running');
   const weights = conditionOf(next, 'InitialWeightsMatched');
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';

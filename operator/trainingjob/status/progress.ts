@@ -1,5 +1,5 @@
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
-import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
@@ -85,8 +85,7 @@ export class ReportReader {
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#poll(key, followed, source));
-    if (report === undefined || (source.isStarting === true && (report.compilation ?? report.lostPeer) === undefined))
-      return;
+    if (report === undefined || (source.isStarting === true && !isOfStartup(report))) return;
     followed.latest = report;
     this.#options.onReport(key);
   }

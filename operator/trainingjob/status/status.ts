@@ -32,7 +32,10 @@ export function completeStatus(
     ...workerWarningConditions(observed),
   ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
-  if (next.phase !== 'Starting') delete next.compilation;
+  if (next.phase !== 'Starting') {
+    delete next.compilation;
+    delete next.preparation;
+  }
   return withProgress(next, observed);
 }
 

@@ -9,7 +9,8 @@ import { isS3 } from '../../storage/location.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { HttpFile } from './http.ts';
-import { datasetFile } from './hub.ts';
+import { datasetFile, datasetResolver } from './hub.ts';
+import { pinRevision } from './revisions.ts';
 import { S3File } from './s3-file.ts';
 
 /** Paths, globs, directories or HTTP(S), S3 and `hf://` URLs, with optional ranges like `train-{000..127}.tar`. */
@@ -23,6 +24,8 @@ export interface FileOptions {
 /** A local or remote file. IO errors are ProgramErrors, so they are never mistaken for corrupt samples. */
 export interface DataFile {
   readonly name: string;
+  /** Set if the name identifies the content, as with a commit. */
+  readonly isImmutable?: boolean;
   size(): Promise<number>;
   /** The bytes from `start` to `end` (exclusive), or to the end of the file. */
   stream(start?: number, end?: number): AsyncIterable<Uint8Array>;
@@ -36,8 +39,8 @@ const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? f
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (/^hf:/i.test(String(file))) {
-    const { url, headers: token } = datasetFile(String(file), process.env);
-    return new HttpFile(url, { headers: token, warn: dataScope().warn });
+    const { url, headers: token, isImmutable } = datasetFile(String(file), dataScope().host.env);
+    return Object.assign(new HttpFile(url, { headers: token, warn: dataScope().warn }), { isImmutable });
   }
   if (isRemote(file)) {
     const url = URL.parse(String(file));
@@ -72,12 +75,18 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
 }
 
 /** @param extensions selects the files of a directory */
-export function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): DataFile[] {
+export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
   const patterns = [files].flat().map(locationOf);
   if (patterns.length === 0) throw new ProgramError('badBatch', 'the list of data files is empty');
-  const locations = sharedAcrossThreads<Match[]>(JSON.stringify(['files', patterns, extensions.source]), () =>
-    patterns.flatMap(expandRanges).flatMap((each) => (isRemote(each) ? [{ file: each }] : matches(each, extensions))),
-  );
+  const locations = await sharedAcrossThreads(JSON.stringify(['files', patterns, extensions.source]), async () => {
+    const { host, warn } = dataScope();
+    const onHub = datasetResolver(host.env, pinRevision, warn);
+    const expand = async (pattern: string): Promise<Match[]> => {
+      if (/^hf:/i.test(pattern)) return (await onHub(pattern)).map((file) => ({ file }));
+      return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions);
+    };
+    return (await Array.fromAsync(patterns.flatMap(expandRanges), expand)).flat();
+  });
   const opened = locations.map(({ file, folder }) => openFile(file, options, folder));
   const origins = [...new Set(opened.flatMap(({ name }) => originOf(name) ?? []))];
   if (origins.length > 1 && Object.keys(options.headers ?? {}).length > 0) {

@@ -30,7 +30,7 @@ export async function parquetDataset<Row = Record<string, unknown>>(
 ): Promise<IndexedDataset> {
   checkMap('parquetDataset', options);
   rejectUnknownKeys('the second argument of parquetDataset', options, ['map', 'columns', 'headers']);
-  const files = openFiles(dataFiles, /\.parquet$/, options);
+  const files = await openFiles(dataFiles, /\.parquet$/, options);
   const { readFooter, rowGroups } = await import('./row-groups.ts');
   const footers = await sharedAcrossThreads(JSON.stringify(['parquetDataset', dataFiles, options.columns]), () =>
     mapFiles(files, (file) => readFooter(file, options.columns)),

@@ -52,7 +52,7 @@ export async function webDataset<Sample = WebDatasetSample>(
   checkMap('webDataset', options);
   rejectUnknownKeys('the second argument of webDataset', options, ['map', 'index', 'headers']);
   const { skip, warn } = dataScope();
-  const files = openFiles(shards, /\.tar$/, options);
+  const files = await openFiles(shards, /\.tar$/, options);
   const { loadIndex } = await import('./tar-index.ts');
   const key = JSON.stringify(['webDataset', shards]);
   const index = await sharedAcrossThreads(key, () => loadIndex(files, options.index, options));

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readdirSync, readFileSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { createScope, withScope } from '../scope.ts';
-import { datasetFile } from '../shards/hub.ts';
+import { datasetFile, datasetResolver } from '../shards/hub.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
 import { readTokens } from './corpus.ts';
@@ -13,27 +13,24 @@ import { loadTokenizer } from './tokenizer.ts';
 
 describe('A corpus', function () {
   this.timeout(60_000);
-  const env = { ...process.env };
   let server: DataServer;
   let tokenizer: string;
+  let env: Record<string, string>;
   before(async () => {
     server = await DataServer.start();
     const [first] = readFileSync(fixture('tokenizers.jsonl'), 'utf8').split('\n');
     tokenizer = server.write('bpe.json', JSON.stringify(JSON.parse(first!).tokenizer));
-    Object.assign(process.env, { HAYATE_TOKEN_CACHE: server.path('cache'), HF_ENDPOINT: server.url('') });
+    env = { HAYATE_TOKEN_CACHE: server.path('cache'), HF_ENDPOINT: server.url('') };
   });
-  after(() => {
-    for (const name of ['HAYATE_TOKEN_CACHE', 'HF_ENDPOINT'])
-      if (env[name] === undefined) delete process.env[name];
-      else process.env[name] = env[name];
-    return server.close();
-  });
+  after(() => server.close());
+  const inScope = <T>(body: () => T, limit = 0) =>
+    withScope({ ...createScope(limit), host: { env, clock: Date.now, cores: 2 } }, body);
 
   it('has the same tokens from threads and disk as in memory, and is cached until an input changes @integration', async () => {
     const rows = Array.from({ length: 600 }, (_, at) => JSON.stringify({ text: `row ${at}`, other: 'x'.repeat(500) }));
     const file = server.write('large.jsonl', rows.with(300, '{"text":1}').join('\n'));
     const open = async (options = {}, limit = 1) =>
-      (await withScope(createScope(limit), () => openCorpus(file, { tokenizer, ...options }))).corpus;
+      (await inScope(() => openCorpus(file, { tokenizer, ...options }), limit)).corpus;
     const [onDisk, concurrent] = await Promise.all([open(), open()]);
     assert.deepEqual(readdirSync(server.path('cache')).length, 1);
     assert.equal(concurrent.tokens, onDisk.tokens);
@@ -53,28 +50,54 @@ describe('A corpus', function () {
   it('is written by one of its readers, even after one was killed or failed', async () => {
     const root = server.path('locks');
     mkdirSync(join(root, 'key.lock'), { recursive: true });
-    utimesSync(join(root, 'key.lock'), 0, 0);
     await assert.rejects(
-      cachedFolder(root, 'key', () => Promise.reject(new Error('disk full'))),
+      cachedFolder({ root, clock: () => Date.now() + 60_000 }, 'key', () => Promise.reject(new Error('disk full'))),
       /disk full/,
     );
     let fills = 0;
     const fill = async (folder: string) => writeFileSync(join(folder, 'a'), await sleep(10, String(++fills)));
     const watched: string[] = [];
-    await Promise.all([1, 2, 3].map(() => cachedFolder(root, 'key', fill, (folder) => watched.push(folder))));
+    await Promise.all(
+      [1, 2, 3].map(() => cachedFolder({ root, clock: Date.now }, 'key', fill, (folder) => watched.push(folder))),
+    );
     assert.match(watched[0]!, /key\..*\.partial$/);
     assert.deepEqual([fills, readdirSync(root)], [1, ['key']]);
   });
 
+  const [older, newer] = ['1'.repeat(40), '2'.repeat(40)];
+  function publish(sha: string, names: readonly string[]) {
+    for (const folder of ['api/datasets/a/b/revision', `datasets/a/b/resolve/${sha}/data`])
+      mkdirSync(server.path(folder), { recursive: true });
+    const info = JSON.stringify({ sha, siblings: names.map((name) => ({ rfilename: `data/${name}` })) });
+    for (const revision of [sha, 'main']) server.write(`api/datasets/a/b/revision/${revision}`, info);
+    for (const name of names) server.write(`datasets/a/b/resolve/${sha}/data/${name}`, '{"text":"AB"}');
+  }
+
+  it("keeps the job's commit of a dataset whose branch has moved", async () => {
+    publish(older, ['1.jsonl', '0.jsonl']);
+    publish(newer, ['2.jsonl']);
+    const proposals: unknown[] = [];
+    const resolve = datasetResolver(
+      env,
+      async (...proposal) => (proposals.push(proposal) > 0 ? older : undefined),
+      assert.fail,
+    );
+    const expected = [0, 1].map((at) => `hf://datasets/a/b@${older}/data/${at}.jsonl`);
+    assert.deepEqual(await resolve('hf://datasets/a/b/**/*.jsonl'), expected);
+    await assert.rejects(resolve('hf://datasets/a/b/*.csv'), /no data files match .* has data\/1.jsonl/);
+    assert.deepEqual(proposals, [['datasets/a/b@main', newer]]);
+  });
+
   it('is read from a dataset on the Hub, whose token goes nowhere else', async () => {
-    mkdirSync(server.path('datasets/a/b/resolve/v1/data'), { recursive: true });
-    for (const at of [0, 1]) server.write(`datasets/a/b/resolve/v1/data/${at}.jsonl`, '{"text":"AB"}');
-    const { corpus } = await openCorpus('hf://datasets/a/b@v1/data/{0..1}.jsonl', { tokenizer });
-    assert.deepEqual([...corpus.ends], [2, 4]);
+    publish(older, ['train-0.jsonl', 'test-0.jsonl', 'train-1.jsonl']);
+    for (const pattern of ['train-{0..1}.jsonl', 'train-*']) {
+      const { corpus } = await inScope(() => openCorpus(`hf://datasets/a/b/data/${pattern}`, { tokenizer }));
+      assert.deepEqual([...corpus.ends], [2, 4]);
+    }
     const { url, headers } = datasetFile('hf://datasets/a/b@refs/convert/parquet/c d.parquet', { HF_TOKEN: 'secret' });
     assert.equal(url.pathname, '/datasets/a/b/resolve/refs%2Fconvert%2Fparquet/c%20d.parquet');
     assert.deepEqual(headers, { authorization: 'Bearer secret' });
-    for (const path of ['a/b', 'a/b/*.jsonl', 'a/b/../../c.jsonl', '../a/b.jsonl'])
+    for (const path of ['a/b', 'a/b/../../c.jsonl', '../a/b.jsonl'])
       assert.throws(() => datasetFile(`hf://datasets/${path}`, {}), /not a file of a dataset/);
   });
 });

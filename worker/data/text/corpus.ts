@@ -1,6 +1,5 @@
 import { createHash } from 'node:crypto';
 import { appendFileSync, closeSync, openSync, readFileSync, readSync, statSync, writeFileSync } from 'node:fs';
-import { availableParallelism } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { version } from '@hayate/crds/version.ts';
@@ -50,13 +49,14 @@ const progressIntervalMs = 2000;
 /** Tokenizes the files, or finds the result in the cache. Corrupt rows are charged to the skip budget. */
 export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   const { files, tokenizer, settings, columns } = request;
+  const { host } = dataScope();
   const source = sourceOf(tokenizer);
   const bytes = (await mapFiles(files, sizeOf)).reduce((sum, size) => sum + size, 0);
   if (source === undefined || bytes < minCachedBytes) return await loadIntoMemory(request);
   const setup = { source: { text: source.text, prependScheme: source.prependScheme }, settings };
   const key = JSON.stringify([version, setup, columns, await mapFiles(files, versionOf)]);
   const fill = async (folder: string) => {
-    const threads = Math.min(maxThreads, availableParallelism(), Math.ceil(bytes / minCachedBytes));
+    const threads = Math.min(maxThreads, host.cores, Math.ceil(bytes / minCachedBytes));
     const pool = new EncoderPool(setup, threads);
     const append = (tokens: Uint32Array, rows: Uint32Array) => {
       appendFileSync(join(folder, 'tokens.bin'), new Uint8Array(tokens.buffer));
@@ -74,7 +74,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   let folder: string;
   try {
     folder = await cachedFolder(
-      tokenCacheDirectory(process.env),
+      { root: tokenCacheDirectory(host.env), clock: host.clock },
       createHash('sha256').update(key).digest('hex'),
       fill,
       onWait,
@@ -93,11 +93,11 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
 }
 
 function throttledProgress(): (rows: number) => void {
-  const { progress } = dataScope();
-  let reportedMs = performance.now();
+  const { progress, host } = dataScope();
+  let reportedMs = host.clock();
   return (rows) => {
-    if (performance.now() - reportedMs < progressIntervalMs) return;
-    reportedMs = performance.now();
+    if (Math.abs(host.clock() - reportedMs) < progressIntervalMs) return;
+    reportedMs = host.clock();
     progress(rows);
   };
 }
@@ -114,6 +114,7 @@ async function sizeOf(file: DataFile): Promise<number> {
 
 /** Changes with the file's content. Not every server has a validator that does, so a remote file is read. */
 async function versionOf(file: DataFile): Promise<string> {
+  if (file.isImmutable) return file.name;
   if (!isRemote(file.name)) {
     const { size, mtimeNs, ctimeNs } = statSync(file.name, { bigint: true });
     return [file.name, size, mtimeNs, ctimeNs].join();

@@ -88,7 +88,7 @@ export async function openCorpus(
   options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'padToken' | 'format'> & RowFormat,
 ): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string }> {
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
-  const files = openFiles(dataFiles, textExtensions, options);
+  const files = await openFiles(dataFiles, textExtensions, options);
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
   const eosId = eosToken === undefined ? tokenizer.eosTokenId : tokenizer.tokenToId(eosToken);
   const settings = {

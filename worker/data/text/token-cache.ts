@@ -37,12 +37,18 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
   }
 }
 
-const ageMs = (path: string) => Date.now() - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? Date.now());
+interface Cache {
+  root: string;
+  /** Milliseconds since 1970. */
+  clock: () => number;
+}
+
+const ageMs = (path: string, nowMs: number) => nowMs - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? nowMs);
 const remove = (path: string) => rmSync(path, { recursive: true, force: true });
 
-function touch(path: string): void {
+function touch(path: string, nowMs: number): void {
   try {
-    utimesSync(path, new Date(), new Date());
+    utimesSync(path, new Date(nowMs), new Date(nowMs));
   } catch {
     // Another process has removed it, or another user owns it.
   }
@@ -54,7 +60,7 @@ function touch(path: string): void {
  * @param onWait called repeatedly with the folder that another process is filling
  */
 export async function cachedFolder(
-  root: string,
+  { root, clock }: Cache,
   key: string,
   fill: (folder: string) => Promise<void>,
   onWait: (folder: string) => void = () => {},
@@ -66,17 +72,17 @@ export async function cachedFolder(
       mkdirSync(lock);
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
-      if (ageMs(lock) > staleLockMs) remove(lock);
+      if (ageMs(lock, clock()) > staleLockMs) remove(lock);
       const other = readdirSync(root).find((name) => name.startsWith(`${key}.`) && name.endsWith('.partial'));
       if (other !== undefined) onWait(join(root, other));
       await sleep(200);
       continue;
     }
     const partial = `${entry}.${randomUUID()}.partial`;
-    const renewal = setInterval(() => [lock, partial].forEach(touch), staleLockMs / 10);
+    const renewal = setInterval(() => [lock, partial].forEach((path) => touch(path, clock())), staleLockMs / 10);
     try {
       if (existsSync(entry)) break;
-      evict(root);
+      evict(root, clock());
       mkdirSync(partial);
       await fill(partial);
       renameSync(partial, entry);
@@ -87,13 +93,13 @@ export async function cachedFolder(
       [partial, lock].forEach(remove);
     }
   }
-  touch(entry);
+  touch(entry, clock());
   return entry;
 }
 
-function evict(root: string): void {
+function evict(root: string, nowMs: number): void {
   for (const name of readdirSync(root).filter((each) => /^[0-9a-f]{64}($|\..*\.partial$)/.test(each))) {
     const path = join(root, name);
-    if (ageMs(path) > (name.endsWith('.partial') ? 20 * staleLockMs : unusedEntryMs)) remove(path);
+    if (ageMs(path, nowMs) > (name.endsWith('.partial') ? 20 * staleLockMs : unusedEntryMs)) remove(path);
   }
 }

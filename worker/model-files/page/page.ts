@@ -45,7 +45,7 @@ ${network === undefined ? '' : recognizer(network)}
 ${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
-${timelineHtml(history)}
+${timelineHtml(history)}${recipeHtml(history, model)}
 <footer>
 <p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
 ${history.workers === 1 ? '' : '<p>Loss and exposed communication were measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
@@ -57,10 +57,24 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 `;
 }
 
+function recipeHtml({ recipe }: History, { layers: { pretrained } }: TrainedModel): string {
+  const { source, adapterConfig: adapter } = pretrained ?? {};
+  const [rank, alpha, dropout] = ['r', 'lora_alpha', 'lora_dropout'].map((key) => String(adapter?.[key]));
+  const rows = Object.entries({
+    ...(source && { 'base model': source.name + (source.commit === undefined ? '' : ` at commit ${source.commit}`) }),
+    ...(adapter && { adapter: `LoRA of rank ${rank}, with alpha ${alpha} and dropout ${dropout}` }),
+    ...recipe,
+  }).map(([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`);
+  return rows.length === 0
+    ? ''
+    : `<section class="recipe">\n<h2>Recipe</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
+}
+
 function filesHtml({ layers }: TrainedModel): string {
   if (exportProblem(layers) !== undefined)
     return '<code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>';
-  return `load it with <code>from_pretrained</code> of ${layers.pretrained?.adapterConfig ? 'PEFT' : 'transformers'}`;
+  const library = layers.pretrained?.adapterConfig ? 'PEFT, or of transformers if it was merged' : 'transformers';
+  return `load it with <code>from_pretrained</code> of ${library}`;
 }
 
 function headline({ validations, spans }: History, isOfDigits: boolean): string {

@@ -6,7 +6,7 @@ import type { DataFingerprint } from '../../data/fingerprint.ts';
 import { digestOf } from '../../data/opened-inputs.ts';
 import { slotNamesOf } from '../../engine/updates.ts';
 import { identifySource } from '../../model-files/hugging-face/source-digest.ts';
-import type { LearningRate } from '../../program/optimizer.ts';
+import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
 /** Collects the job's identity. The main thread adds the program's files and the number of updates. */
 export async function identify(
@@ -67,6 +67,12 @@ function decayStartOf(rate: LearningRate): { decayStart?: number; warmupRatio?: 
   const endsWithJob = typeof rate === 'object' && typeof rate.decay === 'string' && rate.totalSteps === undefined;
   if (!endsWithJob) return {};
   return rate.warmupRatio === undefined ? { decayStart: rate.warmupSteps ?? 0 } : { warmupRatio: rate.warmupRatio };
+}
+
+/** Its options by name, for the report. */
+export function describeOptimizer({ kind, ...options }: OptimizerOptions): Record<string, string> {
+  const given = Object.entries(options).filter(([, value]) => value !== undefined);
+  return { optimizer: kind, ...Object.fromEntries(given.map(([name, value]) => [name, summarized(value)])) };
 }
 
 /** Source code is not shown, since it may hold secrets. */

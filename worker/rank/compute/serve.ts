@@ -36,7 +36,7 @@ import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
-import { identify } from './identify.ts';
+import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
@@ -287,8 +287,16 @@ function readData(
 }
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
-function rank0Info({ model, plan, graph }: CompiledTraining, { stockPeakBytes }: BuildSummary): Partial<BuildSummary> {
-  return { model, layerNames: layerNames(graph), stepMemory: { ...memoryProfile(plan, graph), stockPeakBytes } };
+function rank0Info(
+  { model, plan, graph, optimizer }: CompiledTraining,
+  { stockPeakBytes }: BuildSummary,
+): Partial<BuildSummary> {
+  return {
+    model,
+    optimizer: describeOptimizer(optimizer),
+    layerNames: layerNames(graph),
+    stepMemory: { ...memoryProfile(plan, graph), stockPeakBytes },
+  };
 }
 
 function initialWeightsOf({ model, request, initializers }: CompiledTraining): Partial<BuildSummary> {

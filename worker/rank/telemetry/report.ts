@@ -1,3 +1,4 @@
+import { redactUrls } from '@hayate/crds/redact.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import type { FinalReport, Network, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import {
@@ -184,10 +185,20 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     ...(run.stoppedEarly !== undefined && { stoppedEarly: run.stoppedEarly }),
     ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
     ...(run.built?.data && { data: run.built.data }),
+    recipe: recipeOf(training, run.built?.optimizer),
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),
   };
+}
+
+/** The parameters of a user's program are left out, since they may hold secrets. */
+function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record<string, string>> = {}) {
+  const { program, parameters, precision, seed } = training;
+  const given = { ...(program.builtin !== undefined && { program: program.builtin, ...parameters }), precision, seed };
+  const shown = (value: unknown) => redactUrls(typeof value === 'string' ? value : JSON.stringify(value)).slice(0, 500);
+  const entries = Object.entries(given).flatMap(([name, value]) => (value === undefined ? [] : [[name, shown(value)]]));
+  return { ...(Object.fromEntries(entries) as Record<string, string>), ...optimizer };
 }
 
 /** Rank 0's /status response. */

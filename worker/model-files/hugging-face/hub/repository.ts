@@ -1,5 +1,6 @@
 import { readdirSync, type Stats, statSync } from 'node:fs';
 import { basename, isAbsolute, join, resolve } from 'node:path';
+import { pinRevision } from '../../../data/shards/revisions.ts';
 import { asUnavailable, DataUnavailableError } from '../../../errors/data-unavailable.ts';
 import { formatBytes } from '../../../format.ts';
 import { confine } from '../../../io/local-files.ts';
@@ -7,7 +8,6 @@ import type { PretrainedSource } from '../../../program/pretrained.ts';
 import { ProgramError } from '../../../program/program-error.ts';
 import { type Env, HubCache } from './cache.ts';
 import { HubClient } from './client.ts';
-import { pinRevision } from './revisions.ts';
 
 export interface DownloadProgress {
   bytes: number;

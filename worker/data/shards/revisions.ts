@@ -2,13 +2,13 @@ import { randomUUID } from 'node:crypto';
 import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
 
 /*
- * Every thread of every rank and attempt opens a program's Hub models, and a branch may move in between. So each
- * proposes the commit that it finds to its main thread, which asks rank 0, where the job's first proposal wins.
+ * Every thread of every rank and attempt opens a program's Hub models and datasets, and a branch may move in between.
+ * So each proposes the commit that it finds to its main thread, which asks rank 0, where the job's first proposal wins.
  */
 
 /**
  * Returns the job's commit for a revision. Undefined only if there is none yet, and none is proposed.
- * @param revision `owner/name@branch`
+ * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
  */
 export type PinRevision = (revision: string, proposed: string | undefined) => Promise<string | undefined>;
 

@@ -1,0 +1,84 @@
+"""References for chat.test.ts. Each command reads JSON from the standard input and prints JSON.
+
+reference.py train     the validation loss of TRL's SFTTrainer before and after training with the same recipe
+reference.py generate  the prompt tokens and the greedy answers of transformers
+"""
+
+import json
+import sys
+import tempfile
+
+import datasets
+import peft
+import torch
+import transformers
+import trl
+from safetensors.torch import load_file
+
+
+def load(name):
+    model = transformers.AutoModelForCausalLM.from_pretrained(name, dtype=torch.float32)
+    return model, transformers.AutoTokenizer.from_pretrained(name)
+
+
+def with_generation_tags(template):
+    """assistant_only_loss needs them, and the template of SmolLM2 has none."""
+    turn = "{{'<|im_start|>' + message['role'] + '\n' + message['content'] + '<|im_end|>' + '\n'}}"
+    assert turn in template
+    answer = "{{'<|im_start|>assistant\n'}}{% generation %}{{message['content'] + '<|im_end|>\n'}}{% endgeneration %}"
+    return template.replace(turn, "{% if message['role'] == 'assistant' %}" + answer + "{% else %}" + turn + "{% endif %}")
+
+
+def train(parameters, batches, adapter):
+    """A batch lists the token ids of its rows, without their last one. TRL tokenizes and labels the rows itself.
+
+    The matrices A start as in `adapter`, or at random if that is None.
+    """
+    model, tokenizer = load(parameters["model"])
+    tokenizer.chat_template = with_generation_tags(tokenizer.chat_template)
+    rows = [json.loads(line) for line in open(parameters["data"])]
+    lora = peft.LoraConfig(
+        r=parameters["lora"]["rank"], lora_alpha=parameters["lora"]["rank"], task_type="CAUSAL_LM",
+        target_modules=parameters["lora"]["targetModules"],
+    )  # fmt: skip
+
+    class Trainer(trl.SFTTrainer):
+        def get_train_dataloader(self):
+            index = {tuple(row["input_ids"][:-1]): at for at, row in enumerate(self.train_dataset)}
+            order = [[index[tuple(ids)] for ids in batch] for batch in batches]
+            return torch.utils.data.DataLoader(self.train_dataset, batch_sampler=order, collate_fn=self.data_collator)
+
+    with tempfile.TemporaryDirectory() as folder:
+        args = trl.SFTConfig(
+            folder, max_steps=len(batches), learning_rate=parameters["learningRate"], assistant_only_loss=True,
+            use_cpu=True, bf16=False, gradient_checkpointing=False, save_strategy="no", report_to=[], disable_tqdm=True,
+        )  # fmt: skip
+        training = datasets.Dataset.from_list([row for at, row in enumerate(rows) if at % 10 > 0])
+        validation = datasets.Dataset.from_list(rows[::10])
+        transformers.set_seed(0)
+        trainer = Trainer(
+            model, args, train_dataset=training, eval_dataset=validation, processing_class=tokenizer, peft_config=lora
+        )
+        for key, values in (load_file(adapter) if adapter else {}).items():
+            if "lora_A" in key:
+                trainer.model.get_parameter(key.replace(".weight", ".default.weight")).data.copy_(values)
+        before = trainer.evaluate()["eval_loss"]
+        trainer.train()
+        return {"before": before, "after": trainer.evaluate()["eval_loss"]}
+
+
+def generate(folder, prompts):
+    model, tokenizer = load(folder)
+
+    def answer(prompt):
+        chat = [{"role": "user", "content": prompt}]
+        inputs = tokenizer.apply_chat_template(chat, add_generation_prompt=True, return_tensors="pt")
+        tokens = inputs["input_ids"][0].tolist()
+        generated = model.generate(**inputs, do_sample=False, max_new_tokens=32)[0, len(tokens) :]
+        return {"tokens": tokens, "answer": tokenizer.decode(generated, skip_special_tokens=True)}
+
+    return [answer(prompt) for prompt in prompts]
+
+
+if __name__ == "__main__":
+    print(json.dumps({"train": train, "generate": generate}[sys.argv[1]](**json.load(sys.stdin))))
