@@ -14,7 +14,7 @@ import { packedSamples, paddedSamples } from '../data/text/samples.ts';
 import type { Tf } from '../engine/tf.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
-import { optimizer, validationStride } from './fine-tuning.ts';
+import { buildOptions, optimizer, validationStride } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -51,8 +51,7 @@ export default defineTraining({
 });
 
 async function build(tf: Tf, parameters: Parameters, sequenceLength: number, packed: boolean) {
-  const { lora, attentionDropout } = parameters;
-  return (await openLanguageModel(parameters)).build(tf, { sequenceLength, packed, lora, attentionDropout });
+  return (await openLanguageModel(parameters)).build(tf, { sequenceLength, packed, ...buildOptions(parameters) });
 }
 
 async function completions(parameters: Parameters): Promise<CompletionOptions> {

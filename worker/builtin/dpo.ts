@@ -3,7 +3,7 @@ import { packedSamples } from '../data/text/samples.ts';
 import { ignoreIndex, type PackedDataset } from '../data/text/sequence.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
-import { optimizer } from './fine-tuning.ts';
+import { buildOptions, optimizer } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -30,9 +30,12 @@ export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openLanguageModel(parameters);
-    const { lora, attentionDropout } = parameters;
-    const options = { sequenceLength: await data.sequenceLength(parameters), packed: true, attentionDropout };
-    const [reference, policy] = [build(tf, options), build(tf, { ...options, lora })];
+    const options = {
+      sequenceLength: await data.sequenceLength(parameters),
+      packed: true,
+      ...buildOptions(parameters),
+    };
+    const [reference, policy] = [build(tf, { ...options, lora: undefined }), build(tf, options)];
     [reference.name, policy.name, reference.trainable] = ['reference', 'policy', false];
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
     const outputs = [reference, policy].map((model) => withoutDropout(model).apply(inputs));

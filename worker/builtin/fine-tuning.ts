@@ -12,6 +12,7 @@ export const fineTuningParameters = z.object({
   data: z.string('must be the location of the training data'),
   validationData: z.string().optional(),
   lora: loraConfig.optional(),
+  quantization: z.literal('nf4').optional(),
   attentionDropout: probability.default(0),
   learningRate: z.number().positive().optional(),
   lrSchedulerType: z.enum(['linear', 'cosine', 'constant']).default('linear'),
@@ -28,6 +29,12 @@ export const openModel = ({
   config,
   chatTemplate,
 }: Parameters & { chatTemplate?: string | undefined }) => fromPretrained(model, { revision, config, chatTemplate });
+
+export const buildOptions = ({ lora, quantization, attentionDropout }: Parameters) => ({
+  lora,
+  quantization,
+  attentionDropout,
+});
 
 /** The defaults of the transformers Trainer. LoRA needs about ten times its learning rate. */
 export function optimizer(parameters: Parameters): OptimizerOptions {

@@ -5,7 +5,7 @@ import { subdirectories } from '../data/image/listing.ts';
 import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
-import { fineTuningParameters, openModel, openSplit, optimizer } from './fine-tuning.ts';
+import { buildOptions, fineTuningParameters, openModel, openSplit, optimizer } from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({
   classes: z.array(z.string()).min(2).optional(),
@@ -17,9 +17,8 @@ type Parameters = z.output<typeof schema>;
 export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
-    const { lora, attentionDropout } = parameters;
     const labels = (await classesOf(parameters)) ?? subdirectories(parameters.data);
-    return (await openImageModel(parameters)).build(tf, { labels, lora, attentionDropout });
+    return (await openImageModel(parameters)).build(tf, { labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,

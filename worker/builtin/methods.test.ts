@@ -39,12 +39,13 @@ describe('fine-tuning methods', function () {
     const program = await loadBuiltin(name);
     const parameters = parseParameters(program, { ...common, ...(name === 'dpo' && { chatTemplate }), ...more });
     const dataset = async () => (await program.data({ parameters } as never)) as IndexedDataset;
+    const startOn = async (engine: 'wasm' | 'xla') => await start(program, await openTestEngine(engine), parameters);
     const train = async (engine: 'wasm' | 'xla' = 'wasm') => {
-      const { training, state } = await start(program, await openTestEngine(engine), parameters);
+      const { training, state } = await startOn(engine);
       const result = await trainSingleRank(training, { state, steps: 4 });
       return { training, state, result, losses: postedOf(result, 'step').map(({ loss }) => loss!) };
     };
-    return { dataset, train };
+    return { dataset, start: startOn, train };
   }
 
   const assertClose = (actual: number[], expected: number[]) =>
@@ -125,6 +126,47 @@ describe('fine-tuning methods', function () {
         };
         await assert.rejects(start(program, await openTestEngine('wasm')), /same fromPretrained, and have trainable/);
       }
+    });
+  });
+
+  describe('QLoRA', () => {
+    const rows = [{ text: 'good film' }, { text: 'good film' }];
+    const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' }, packing: false, maxNewTokens: 1 };
+
+    for (const model of ['llama3', 'gpt2'])
+      it(`has the weights and the loss of bitsandbytes for ${model}, and trains like LoRA on them @native`, async () => {
+        const { loss, ...expected } = await readSafetensors(fixture(`${model}-nf4.reference.safetensors`));
+        const more = { ...qlora, config: model === 'gpt2' ? { embd_pdrop: 0, resid_pdrop: 0 } : {} };
+        const opened = await open('causal-lm', model, rows, more);
+        const { training, state } = await opened.start('xla');
+        const merged = join(folder, 'merged');
+        const options = { merge: true, dtype: 'float32' } as const;
+        await writeModel(merged, trainedModel(training.model, state), ['huggingface'], defaultStorage, options);
+        const actual = await readSafetensors(join(merged, 'model.safetensors'));
+        assert.equal(
+          state.frozen?.filter(({ name, shape }) => name.endsWith('kernel') && shape.length > 1).length,
+          model === 'gpt2' ? 0 : 1,
+        );
+        for (const [key, matrix] of Object.entries(expected)) assert.deepEqual(actual[key], matrix, key);
+
+        const { losses } = await opened.train('xla');
+        assertClose(losses, [loss!.data[0]!]);
+        assert.ok(losses[3]! < losses[0]! - 0.001);
+        const plain = await open('causal-lm', model, rows, { ...more, model: merged, quantization: undefined });
+        assertClose(losses, (await plain.train()).losses);
+      });
+
+    it('gives DPO one quantized copy of the weights @native', async () => {
+      const more = { quantization: 'nf4', lora: {} };
+      const { state, losses } = await (await open('dpo', 'llama3', reference.dpo['texts']!.rows, more)).train('xla');
+      assertClose(losses, [Math.LN2]);
+      assert.ok(!allTensors(state).some(({ name }) => name.startsWith('reference/')));
+    });
+
+    it('needs LoRA and XLA', async () => {
+      const train = async (more: object) => await (await open('causal-lm', 'llama3', rows, more)).train();
+      await assert.rejects(train({ quantization: 'nf4' }), /quantized weights cannot be trained; add lora/);
+      await assert.rejects(train(qlora), /quantization needs the XLA engine; run `hayate install cpu`/);
     });
   });
 

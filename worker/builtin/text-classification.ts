@@ -7,7 +7,7 @@ import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
 import { isRecord } from '../program/options.ts';
 import { ProgramError } from '../program/program-error.ts';
-import { openModel, optimizer } from './fine-tuning.ts';
+import { buildOptions, openModel, optimizer } from './fine-tuning.ts';
 import { textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -32,8 +32,8 @@ export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { classes: labels = await valuesInData(parameters), lora, attentionDropout } = parameters;
-    return build(tf, { sequenceLength: await data.sequenceLength(parameters), labels, lora, attentionDropout });
+    const { classes: labels = await valuesInData(parameters) } = parameters;
+    return build(tf, { sequenceLength: await data.sequenceLength(parameters), labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,

@@ -33,7 +33,7 @@ import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { normalizeLoss } from './loss/normalize.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import type { MetricLayout } from './loss/statistics.ts';
-import { buildModel, type CaptureRequest, exampleFor, outputsOf, weightOrigins } from './model.ts';
+import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputsOf, weightOrigins } from './model.ts';
 import { prune } from './prune.ts';
 import { type RecordedWeight, Recording } from './recording.ts';
 
@@ -180,6 +180,7 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
     patchNormalizations(model);
     addLayerNameToErrors(model);
     const origins = weightOrigins(model);
+    checkQuantization(origins, request.fusedAttention === true);
     const describe = await withoutTfjsWarnings(() => Promise.resolve(describeModel(model, origins)));
     const names = new Map(
       (model.weights as unknown as { val: { dataId: object } }[]).map((weight) => [

@@ -1,4 +1,6 @@
+import { nf4Shape } from '../engine/nf4.ts';
 import type { LayersModel, Tensor } from '../engine/tf.ts';
+import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { Variable } from './graph.ts';
 import { leafLayers } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
@@ -29,15 +31,15 @@ export function describeModel(
   const topology = model.toJSON(undefined, false) as Record<string, unknown>;
   const layersNames = uniqueWeightNames(model, topology);
   const all = (model.weights as unknown as LayerWeight[]).flatMap((weight) => {
-    const name = origins.get(weight.val.dataId)?.name;
+    const { name, isQuantized } = origins.get(weight.val.dataId) ?? {};
     if (name === undefined) return [];
-    const values = weight.read();
+    const { shape } = weight.read();
+    const data = weight.read().dataSync() as Float32Array;
     return [
       {
         name,
         layersName: layersNames.get(weight) ?? weight.originalName,
-        shape: values.shape,
-        data: values.dataSync() as Float32Array,
+        ...(isQuantized ? { shape: nf4Shape(shape), data: quantizedWeight(data, shape) } : { shape, data }),
       },
     ];
   });

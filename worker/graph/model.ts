@@ -4,6 +4,7 @@ import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
 import { type LargeWeights, withLargeWeights } from '../engine/tfjs/large-weights.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
+import { quantizedShapes } from '../program/pretrained.ts';
 import { textOf } from '../program/program-error.ts';
 import { type Example, resizeExample } from './example.ts';
 import { GraphError } from './graph-error.ts';
@@ -116,7 +117,8 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const trainable = new Set<unknown>(model.trainableWeights);
   const leaves = leafLayers(model);
   const prefixes = prefixesOf(leaves.map((layer) => ({ name: layer.name, className: layer.getClassName() })));
-  const { referenceLayers, shared } = pretrainedParts(model);
+  const { info, referenceLayers, shared } = pretrainedParts(model);
+  const quantized = quantizedShapes(info);
   leaves.forEach((layer, owner) => {
     const prefix = prefixes[owner];
     for (const weight of layer.weights as unknown as WeightHolder[]) {
@@ -125,10 +127,26 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
         ? given
         : uniqueName(referenceLayers.has(layer) ? referenceName(given) : given, taken);
       taken.add(name);
-      origins.set(weight.val.dataId, { name, owner, trainable: trainable.has(weight) });
+      origins.set(weight.val.dataId, {
+        name,
+        owner,
+        trainable: trainable.has(weight),
+        isQuantized: quantized.has(name),
+      });
     }
   });
   return origins;
+}
+
+/** Throws {@link GraphError} if a quantized weight is trained, or the engine cannot dequantize it. */
+export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, isCompiled: boolean): void {
+  const quantized = [...origins.values()].filter(({ isQuantized }) => isQuantized);
+  if (quantized.some(({ trainable }) => trainable))
+    throw new GraphError('unsupported', 'quantized weights cannot be trained; add lora, or remove quantization');
+  if (quantized.length > 0 && !isCompiled) {
+    const advice = 'run `hayate install cpu` or `hayate install gpu` (Linux x64), or remove quantization';
+    throw new GraphError('unsupported', `quantization needs the XLA engine; ${advice}`);
+  }
 }
 
 /** The same request for another batch size. Its example keeps its own number of samples. */

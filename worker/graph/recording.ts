@@ -1,6 +1,8 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
+import { nf4Shape } from '../engine/nf4.ts';
 import type { DType, HostData } from '../engine/tensor.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
+import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { Constant, Node, Role, Value, ValueId } from './graph.ts';
 import { GraphError } from './graph-error.ts';
 import { conversionFor, indexInputs } from './type-promotion.ts';
@@ -14,6 +16,8 @@ export interface WeightOrigin {
   /** Index of its layer in the model. */
   owner: number;
   trainable: boolean;
+  /** The state holds the matrix in NF4, and the graph dequantizes it. */
+  isQuantized?: boolean;
 }
 
 /** A weight that the program read during capture. */
@@ -149,6 +153,13 @@ export class Recording implements Recorder {
   private addWeight(origin: WeightOrigin, values: HostData, shape: readonly number[], dtype: DType): ValueId {
     const layer = this.layerOfOwner.get(origin.owner) ?? this.layerOfOwner.size + 1;
     this.layerOfOwner.set(origin.owner, layer);
+    if (origin.isQuantized) {
+      const [value, read] = [this.addValue(nf4Shape(shape), dtype, layer), this.addValue(shape, dtype, layer)];
+      this.addNode('DequantizeNf4', { x: value }, { shape: [...shape] }, [read]);
+      const initial = quantizedWeight(values as Float32Array, shape);
+      this.weights.push({ ...origin, value, read, shape: nf4Shape(shape), layer, initial });
+      return read;
+    }
     const value = this.addValue(shape, 'float32', layer);
     const read = dtype === 'float32' ? value : this.addValue(shape, dtype, layer);
     if (read !== value) this.addNode('Cast', { x: value }, { dtype }, [read]);

@@ -2,12 +2,14 @@ import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
+import { quantizedShapes } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
 import type { DownloadProgress } from './hugging-face/hub/repository.ts';
 import { matchStateDict, openStateDict } from './hugging-face/load-weights.ts';
 import { matchWeights, type WeightMatch } from './initial-weights.ts';
+import { matchQuantized } from './quantized-weights.ts';
 import { readModel } from './read-model.ts';
 import { readWeights } from './read-weights.ts';
 import type { ModelTensor } from './source-tensor.ts';
@@ -33,9 +35,15 @@ export async function matchPretrainedWeights(
   { weights, pretrained }: SavedModel,
   onProgress?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
-  if (pretrained?.source?.name !== source)
-    return matchWeights(layout, weights, await loadPretrainedWeights(source, context));
-  return await matchStateDict(source, layout, pretrained, await openStateDict(pretrained.source, onProgress));
+  const quantized = quantizedShapes(pretrained);
+  if (pretrained?.source?.name === source) {
+    const stateDict = await openStateDict(pretrained.source, onProgress);
+    return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
+  }
+  const file = await loadPretrainedWeights(source, context);
+  // Those of an earlier job's checkpoint may be quantized already.
+  for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
+  return await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }
 
 /** Opens the weights of an `initialWeights` source. Throws ProgramError if that fails. */

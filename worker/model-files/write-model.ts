@@ -14,6 +14,7 @@ import {
 } from './hugging-face/export.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from './layers-format.ts';
 import { pageName, reportPage } from './page/page.ts';
+import { dequantized } from './quantized-weights.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
@@ -34,10 +35,11 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
 }
 
 export async function filesOf(
-  model: TrainedModel,
+  trained: TrainedModel,
   format: ModelFormat,
   options: HuggingFaceOptions = {},
 ): Promise<ModelFile[]> {
+  const model = dequantized(trained);
   switch (format) {
     case 'tfjs':
       if ((options.dtype ?? 'float32') !== 'float32')

@@ -19,6 +19,8 @@ export interface WeightMapping {
   tiedTo?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
+  /** Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`. */
+  quantized?: readonly number[];
 }
 
 export interface PretrainedSource {
@@ -44,6 +46,11 @@ export interface PretrainedInfo {
 
 /** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
+
+/** The shapes of the quantized matrices, by name. */
+export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, readonly number[]> {
+  return new Map(info?.weights.flatMap(({ name, quantized }) => (quantized ? [[name, quantized]] : [])));
+}
 
 /** The files that an export passes on unchanged. */
 export const copiedFiles = [

@@ -35,7 +35,7 @@ export function assignElementTypes(graph: Graph, precision: EngineSettings['prec
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {
-    if (isModelContraction(node)) return true;
+    if (isModelContraction(node) || node.kernel === 'DequantizeNf4') return true;
     const inputs = inputsOf(node);
     const largest = inputs.reduce((size, id) => Math.max(size, sizeOf(id)), 0);
     if (!inputs.some((id) => types[id] === 'bf16' && sizeOf(id) === largest)) return false;

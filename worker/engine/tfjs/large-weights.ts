@@ -2,6 +2,7 @@ import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
 import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
+import { quantizeNf4, transposeMatrix } from '../nf4.ts';
 import { generator, withRandom } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import type { Initializer } from './layers/configured-layer.ts';
@@ -17,6 +18,14 @@ const placeholders = new WeakMap<Float32Array, Initialization>();
 /** How to compute the weight that has this data. */
 export function initializationOf(data: Float32Array): Initialization {
   return placeholders.get(data) ?? (() => data);
+}
+
+/** A placeholder for the NF4 form of the matrix that has this data. */
+export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
+  const placeholder = new Float32Array();
+  const matrix = () => initializeTensor(new Float32Array(elementsOf(shape)), initializationOf(data));
+  placeholders.set(placeholder, () => quantizeNf4(transposeMatrix(matrix(), shape[0]!)));
+  return placeholder;
 }
 
 /**

@@ -22,6 +22,11 @@ export interface BuildOptions {
   labels?: readonly string[];
   /** Freezes the model, except for a classification head, and adds LoRA adapters. Default: none. */
   lora?: LoraConfig | undefined;
+  /**
+   * Keeps the frozen linear layers, except the output head, in 4-bit NormalFloat, as for QLoRA. Needs the XLA engine.
+   * Default: none.
+   */
+  quantization?: 'nf4' | undefined;
   /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
   attentionDropout?: number;
 }
@@ -31,6 +36,7 @@ const buildOptions = z.strictObject({
   packed: z.boolean().default(false),
   labels: z.array(z.string()).min(1).optional(),
   lora: loraConfig.optional(),
+  quantization: z.literal('nf4').optional(),
   attentionDropout: probability.optional(),
 });
 
@@ -82,7 +88,7 @@ export function buildModel(
   const { savedKey = (key: string) => key } = architecture;
   const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
-  const weights = nn.weights.map((each): WeightMapping => {
+  const weights = (options.quantization ? quantize(nn.weights, model) : nn.weights).map((each): WeightMapping => {
     if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return { ...each, keys: each.keys.map(savedKey), ...(isNew && { role: 'newHead' }) };
@@ -91,6 +97,18 @@ export function buildModel(
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
+}
+
+/** Marks the weights that bitsandbytes quantizes in transformers. */
+function quantize(mappings: readonly WeightMapping[], model: LayersModel): WeightMapping[] {
+  const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
+  return mappings.map((mapping) => {
+    const { name, role } = mapping;
+    const isLinear = name.endsWith('kernel') && shapes.get(name)?.length === 2;
+    return isLinear && role === 'backbone' && !name.startsWith('lm_head/')
+      ? { ...mapping, quantized: shapes.get(name)! }
+      : mapping;
+  });
 }
 
 const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;

@@ -1,13 +1,15 @@
-"""Writes fixtures/methods.json: TRL's DPO and a classifier of transformers on the small checkpoints. Needs trl."""
+"""Writes the references for DPO, text classification and NF4 on the small checkpoints. Needs trl and bitsandbytes."""
 
 import json
 import tempfile
 from pathlib import Path
 
+import bitsandbytes
 import torch
 import transformers
 import trl
 from datasets import Dataset
+from safetensors.torch import save_file
 
 FIXTURES = Path(__file__).parent / "fixtures"
 TEMPLATE = "{% for m in messages %}{{ m.role[0] }}-{{ m.content }}.{% endfor %}{% if add_generation_prompt %}a-{% endif %}"
@@ -54,10 +56,33 @@ def classification(rows):
         return {"rows": rows, "losses": losses(trainer)}
 
 
+def write_nf4(name):
+    """The dequantized matrices in the layout of the checkpoint, and the loss of the model with them on one row."""
+    config = transformers.BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4")
+    model = transformers.AutoModelForCausalLM.from_pretrained(
+        FIXTURES / name, dtype=torch.float32, quantization_config=config, device_map="cpu"
+    )
+    tensors = {}
+    for key, module in model.named_modules():
+        if isinstance(module, bitsandbytes.nn.Linear4bit):
+            # On CPUs, version 0.50 takes the wrong scales for rows that are shorter than a block. One row avoids that.
+            state = module.weight.quant_state
+            shape, state.shape = state.shape, torch.Size([1, state.shape.numel()])
+            matrix = bitsandbytes.functional.dequantize_4bit(module.weight.data, state).reshape(shape)
+            tensors[f"{key}.weight"] = (matrix.T if name == "gpt2" else matrix).contiguous()
+    model = transformers.AutoModelForCausalLM.from_pretrained(FIXTURES / name, dtype=torch.float32)
+    model.load_state_dict(tensors, strict=False)
+    ids = torch.tensor([tokenizer().encode("good film<eos>")])
+    tensors["loss"] = model(ids, labels=ids).loss.detach().reshape(1)
+    save_file(tensors, FIXTURES / f"{name}-nf4.reference.safetensors")
+
+
 def turn(role, content):
     return [{"role": role, "content": content}]
 
 
+write_nf4("llama3")
+write_nf4("gpt2")
 PAIRS = [("hi", "yes", "no way"), ("why?", "so", "if")]
 chats = [(turn("user", prompt), turn("assistant", a), turn("assistant", b)) for prompt, a, b in PAIRS]
 result = {

@@ -1,11 +1,13 @@
 import { elementTypes } from '../../../computation.ts';
+import { nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
 import { type DType, elementsOf } from '../../../tensor.ts';
 import { fillUniform } from '../../../uniform.ts';
-import { add, binary, compare, min, mul, xor } from '../stablehlo/arithmetic.ts';
+import { add, and, binary, compare, min, mul, xor } from '../stablehlo/arithmetic.ts';
 import type { Builder, Tensor } from '../stablehlo/builder.ts';
-import { range, reshape, type Shape, sliceAxis, unstack } from '../stablehlo/movement.ts';
+import { gather } from '../stablehlo/gather.ts';
+import { range, reshape, type Shape, sliceAxis, transpose, unstack } from '../stablehlo/movement.ts';
 import { scan, sum } from '../stablehlo/reduce.ts';
-import { f32 } from '../stablehlo/types.ts';
+import { convert, f32 } from '../stablehlo/types.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { softmax } from './softmax.ts';
 
@@ -28,6 +30,18 @@ function arange(
 }
 
 const shiftRight = binary('shift_right_logical');
+
+/** See nf4.ts. `shape` is `[inputs, outputs]`. */
+function dequantizeNf4({ x }: Inputs<'x'>, { shape }: { shape: Shape }, { builder }: Context): Tensor {
+  const [blocks, wordsPerBlock] = [nf4Blocks(shape), nf4BlockSize / 8];
+  const words = builder.op('bitcast_convert', [x], { shape: x.shape, type: 'ui32' });
+  const packed = reshape(sliceAxis(words, 0, blocks, blocks * wordsPerBlock), [blocks, wordsPerBlock, 1]);
+  const codes = and(shiftRight(packed, mul(builder.iota([8], 0, 'ui32'), 4)), 15);
+  const levels = gather(builder.constant([...nf4Levels], 'f32', [16]), [convert(codes, 'i32')]);
+  const values = mul(levels, reshape(sliceAxis(x, 0, 0, blocks), [blocks, 1, 1]));
+  const unpadded = sliceAxis(reshape(values, [blocks * nf4BlockSize]), 0, 0, elementsOf(shape));
+  return transpose(reshape(unpadded, shape.toReversed()), [1, 0]);
+}
 
 function murmurFinalizer(word: Tensor): Tensor {
   const fold = (x: Tensor, bits: number) => xor(x, shiftRight(x, bits));
@@ -69,6 +83,7 @@ export const creations: Lowerings = {
     sequence(builder, start, (stop - start) / Math.max(1, num - 1), num),
   Multinomial: multinomial,
   OnesLike: ({ x }: Inputs<'x'>) => x.builder.constant(1, x.type, x.shape),
+  DequantizeNf4: dequantizeNf4,
   RandomUniform: randomUniform,
   Range: arange,
   ZerosLike: ({ x }: Inputs<'x'>) => x.builder.constant(0, x.type, x.shape),

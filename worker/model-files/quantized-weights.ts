@@ -1,0 +1,55 @@
+import { mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
+import { dequantizeNf4, nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { quantizedShapes } from '../program/pretrained.ts';
+import type { WeightMatch } from './initial-weights.ts';
+import type { TrainedModel } from './layers-format.ts';
+import { type ModelTensor, readTensor, type SourceTensor } from './source-tensor.ts';
+
+/*
+ * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted one at a
+ * time, while they are read. Like all vectors, they are never sharded.
+ */
+
+/**
+ * Calls `match` with the shapes of the matrices, and quantizes what it finds for them.
+ * @param shapes see {@link quantizedShapes}
+ */
+export async function matchQuantized(
+  layout: StateLayout,
+  shapes: ReadonlyMap<string, readonly number[]>,
+  match: (layout: StateLayout) => WeightMatch | Promise<WeightMatch>,
+): Promise<WeightMatch> {
+  const found = await match(mapTensors(layout, (each) => ({ ...each, shape: shapes.get(each.name) ?? each.shape })));
+  const sources = [...found.sources].map(([name, each]) => [name, shapes.has(name) ? quantized(each) : each] as const);
+  return { ...found, sources: new Map(sources) };
+}
+
+function quantized({ transposed, ...stored }: SourceTensor): SourceTensor {
+  const [rows, columns] = stored.shape as [number, number];
+  const inPytorchOrder = transposed ? stored : { ...stored, transposed: { outputs: rows, inputs: columns } };
+  return converted(inPytorchOrder, nf4Shape(stored.shape), quantizeNf4);
+}
+
+/** The weights that training has used, which differ from the pretrained ones by the error of quantization. */
+export function dequantized(model: TrainedModel): TrainedModel {
+  const shapes = quantizedShapes(model.layers.pretrained);
+  const tensors = [...model.tensors].map(([name, tensor]) => {
+    const shape = shapes.get(name);
+    return [name, shape ? converted(tensor, shape, (packed) => dequantizeNf4(packed, shape)) : tensor] as const;
+  });
+  return { ...model, tensors: new Map(tensors) };
+}
+
+function converted(
+  source: SourceTensor,
+  shape: readonly number[],
+  convert: (values: Float32Array) => Float32Array,
+): ModelTensor {
+  async function* chunks(range?: { first: number; end: number }) {
+    const values = new Float32Array(elementsOf(source.shape));
+    await readTensor(source, values);
+    yield convert(values).subarray(range?.first, range?.end);
+  }
+  return { name: source.name, shape, chunks };
+}
