@@ -1,5 +1,9 @@
 import { z } from 'zod';
 
+/** From the least sharding to the most. */
+export const shardingKinds = ['None', 'Optimizer', 'Hybrid', 'Full'] as const;
+export type ShardingKind = (typeof shardingKinds)[number];
+
 /** `spec.memory` of a TrainingJob. */
 export const memory = z
   .object({
@@ -12,7 +16,7 @@ export const memory = z
       )
       .optional()
       .describe(
-        'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and a sharded optimizer that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
+        'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',
       ),
     recycling: z
       .boolean()
@@ -20,11 +24,11 @@ export const memory = z
       .describe(
         'Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.',
       ),
-    shardOptimizer: z
-      .boolean()
-      .optional()
+    sharding: z
+      .enum(['Auto', ...shardingKinds])
+      .default('Auto')
       .describe(
-        'Shard the optimizer state over all ranks (ZeRO-1). Needs the XLA engine. If unset, it is sharded if the memory budget requires it.',
+        'What the ranks divide among themselves. None: nothing, as with DDP. Optimizer: the optimizer state (ZeRO-1). Hybrid: also the weights, within each pod (HSDP). Full: also the weights, over all ranks (FSDP), which for several pods needs checkpoints on S3 or a shared volume. Auto shards only if that is the fastest way to meet the budget. Sharding needs the XLA engine.',
       ),
   })
   .describe('Device memory planning.');

@@ -150,7 +150,7 @@ export const trainingJobSpec = z
     workers,
     training,
     communication,
-    memory: memory.default({ recycling: true }),
+    memory: memory.default({ recycling: true, sharding: 'Auto' }),
     checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
     failurePolicy,
     activeDeadlineSeconds: z
@@ -273,6 +273,7 @@ export const progress = z.object({
     .optional()
     .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
+  sharding: z.string().max(64).optional().describe('The value of memory.sharding that the plan uses. Never Auto.'),
   network: z
     .object({ name: z.string().max(64), nodes: z.int32().optional(), busBytesPerSecond: decimal.optional() })
     .optional()

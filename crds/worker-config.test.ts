@@ -24,7 +24,7 @@ const document = {
     heartbeatTimeoutSeconds: 30,
     timeoutSeconds: 5,
   },
-  memory: { recycling: true },
+  memory: { recycling: true, sharding: 'Auto' },
   checkpoint: { everySteps: 5, keep: 2, directory: 'checkpoints' },
   startupSeconds: 5,
 } as const;

@@ -229,6 +229,8 @@ export const workerReport = z.object({
   memory: z
     .object({ predictedBytes: z.number(), measuredBytes: z.number(), deviceBytes: z.number().optional() })
     .optional(),
+  /** What the plan shards. See `memory.sharding`. */
+  sharding: z.string().optional(),
   checkpoint: z.object({ step: z.int(), time: z.string() }).optional(),
   /** Step of a checkpoint whose write is late or has failed. */
   overdueCheckpointStep: z.int().optional(),

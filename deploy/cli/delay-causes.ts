@@ -11,4 +11,5 @@ export const delayCauseLabels: Readonly<Record<DelayCause, string>> = {
   order: 'communication.order is FIFO',
   algorithm: 'extra traffic of the one-shot all-reduce',
   bucketing: 'gradient bucketing',
+  sharding: 'waiting for all-gathers and reduce-scatters',
 };

@@ -164,6 +164,7 @@ function reported(report: WorkerReport): Reported {
       ...(best === undefined ? {} : { best: inDecimals(best) }),
       ...(stoppedEarly === undefined ? {} : { stoppedEarly: stoppedEarly.slice(0, 1024) }),
       ...(memory === undefined ? {} : { memory: peaksOf(memory) }),
+      ...(report.sharding !== undefined && { sharding: report.sharding.slice(0, 64) }),
       ...(report.network && { network: networkOf(report.network) }),
       engine: engine.slice(0, 64),
       ...(weightsDigest === undefined ? {} : { weightsDigest: weightsDigest.slice(0, 128) }),

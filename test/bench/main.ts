@@ -8,6 +8,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),
   shards: () => import('./data/shards.ts'),
+  fsdp: () => import('./fsdp/main.ts'),
   largest: () => import('./pytorch/largest.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),

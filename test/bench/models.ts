@@ -38,6 +38,7 @@ const models: readonly Model[] = [
   { name: 'mobilenet-v2', source: moduleAt(new URL('./programs/mobilenet-v2.ts', import.meta.url)), batch: 64 },
   { name: 'gpt2', source: { builtin: 'gpt2' }, batch: 8 },
   { name: 'vit', source: { builtin: 'vit' }, batch: 64 },
+  { name: 'llama', source: moduleAt(new URL('./programs/llama.ts', import.meta.url)), batch: 1 },
   { name: 'llama-lora', source: moduleAt(new URL('./programs/llama-lora.ts', import.meta.url)), batch: 1 },
   { name: 'lstm', source: moduleAt(new URL('./programs/lstm.ts', import.meta.url)), batch: 64 },
 ];

@@ -29,7 +29,7 @@ const pure = [
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
-  /^worker\/compile\/(plan-step|plan-counts|plan-target|optimizer\/optimizer-steps)\.ts$/,
+  /^worker\/compile\/(plan-step|planned-sharding|plan-counts|plan-target|optimizer\/optimizer-steps)\.ts$/,
   /^worker\/memory\/(event|lifetimes|order|plan|actions|ref-counts|intervals|explain|planned-reuse|measured-reuse|simulate|profile)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,

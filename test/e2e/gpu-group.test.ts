@@ -172,7 +172,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 
   it('equal those of an unsharded run within rounding if the optimizer is sharded, also after resuming', async () => {
-    const sharded = { ...images, shardOptimizer: true };
+    const sharded = { ...images, sharding: 'Optimizer' as const };
     const [, baseline] = await completeBoth({ ...sharded, ...inOneWorker(3), steps: 8 }, images);
     const resumed = await complete(rig, { ...sharded, attempt: 2 });
     assert.match(outputs(resumed.workers), /from step 8 /);

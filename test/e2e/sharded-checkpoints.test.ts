@@ -24,14 +24,14 @@ describe('workers with a sharded state @native', function () {
 
   it('save through rank 0 if only it has the volume, and pass over a truncated shard', async () => {
     const job: WorkerGroupOptions = { worldSize: 2, steps: 8, everySteps: 5, env, envByWorker: volumeOnRank0() };
-    const first = await complete(rig, { ...job, shardOptimizer: true });
+    const first = await complete(rig, { ...job, sharding: 'Optimizer' as const });
     assert.match(outputs(first.workers), /rank 1 cannot write to checkpoint.directory .* pass through rank 0/);
     assert.equal(files('uid-1/1/step-*.shard-*').length, 4);
     assert.ok(!existsSync(`${rig.directory}/pod`));
 
     const [damaged = ''] = files('uid-1/1/step-8.shard-1-of-2.*');
     truncateSync(damaged, 100);
-    const second = await complete(rig, { ...job, shardOptimizer: true, attempt: 2 });
+    const second = await complete(rig, { ...job, sharding: 'Optimizer' as const, attempt: 2 });
     assert.ok(outputs(second.workers).includes(`is not used: shard ${path.basename(damaged)}: truncated`));
     assert.match(outputs(second.workers), /from step 5 to 8/);
     assert.equal(second.digest, first.digest);
@@ -40,9 +40,9 @@ describe('workers with a sharded state @native', function () {
 
   it('keep the best model, and hand it to a job that resumes with another sharding', async () => {
     const job = { program: programNamed('overfitting'), worldSize: 2, env };
-    await complete(rig, { ...job, shardOptimizer: true, steps: 10, jobName: 'first' });
+    await complete(rig, { ...job, sharding: 'Optimizer' as const, steps: 10, jobName: 'first' });
     const checkpoint = { resumeFrom: 'first' };
-    const next = { ...job, shardOptimizer: true, worldSize: 3, steps: 15, jobUid: 'uid-2', checkpoint };
+    const next = { ...job, sharding: 'Optimizer' as const, worldSize: 3, steps: 15, jobUid: 'uid-2', checkpoint };
     assert.match(outputs((await complete(rig, next)).workers), /from step 10 to 15/);
     assert.deepEqual(exported('job/best'), exported('first/best'));
     assert.notDeepEqual(exported('job/best'), exported('job'));

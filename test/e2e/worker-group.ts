@@ -40,7 +40,7 @@ export interface WorkerGroupOptions {
   timeoutSeconds?: number;
   heartbeatTimeoutSeconds?: number;
   maxSkippedSteps?: number;
-  shardOptimizer?: boolean;
+  sharding?: WorkerConfig['memory']['sharding'];
   startupSeconds?: number;
   checkpointDirectory?: string;
   /** Other fields of `checkpoint`. */
@@ -245,7 +245,7 @@ export class WorkerRig {
         heartbeatTimeoutSeconds: setting.heartbeatTimeoutSeconds ?? 30,
         timeoutSeconds,
       },
-      memory: { recycling: true, shardOptimizer: setting.shardOptimizer },
+      memory: { recycling: true, sharding: setting.sharding ?? 'Auto' },
       checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },
       gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,

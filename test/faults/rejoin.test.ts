@@ -60,7 +60,7 @@ describe('a job with a sharded optimizer whose rank 0 hangs @long', () => {
       const spec = {
         workers: { replicas: 2, template: { spec: { containers } } },
         communication: { heartbeatTimeoutSeconds: 4 },
-        memory: { shardOptimizer: true },
+        memory: { sharding: 'Optimizer' },
       };
       await createJob(cluster, faultyJob('job', { parameters: { batchMs: 100 } }, spec));
       await waitForJob(cluster, 'job', ({ status }) => status?.phase === 'Running', 200_000);

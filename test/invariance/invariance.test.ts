@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
+import { parseQuantity } from '@hayate/crds/quantity.ts';
 import * as fc from 'fast-check';
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import type { EngineName } from '../../worker/engine/engine.ts';
@@ -26,15 +27,20 @@ function joined(states: readonly TrainingState[]): TrainingState {
 
 async function train(job: Job) {
   const id = jobs++;
-  const results = await Promise.all(
+  const outcomes = await Promise.all(
     threads.slice(0, job.worldSize ?? 1).map(async (thread) => {
       thread.postMessage({ id, job });
       const [result] = (await once(thread, 'message')) as [RankResult | Error];
-      if (result instanceof Error) throw result;
+      // Ranks that are refused a plan all answer. After any other error, the rest may wait forever.
+      if (result instanceof Error && !result.message.includes('no plan fits')) throw result;
       return result;
     }),
   );
-  const [{ losses, warnings, collectives }] = results as [RankResult];
+  const results = outcomes.map((outcome) => {
+    if (outcome instanceof Error) throw outcome;
+    return outcome;
+  });
+  const [{ losses, warnings, completions }] = results as [RankResult];
   const state = joined(results.map((each) => each.state));
   const savers = results.filter((each) => each.checkpoints.length > 0);
   const checkpoints = results[0]!.checkpoints.map((_, at) => joined(savers.map((each) => each.checkpoints[at]!)));
@@ -42,7 +48,8 @@ async function train(job: Job) {
     state,
     checkpoints,
     warnings,
-    collectives,
+    completions,
+    peakBytes: Math.max(...results.map(({ peakBytes }) => peakBytes)),
     weights: state.tensors.flatMap(({ data }) => [...data]),
     losses: losses.map((_, update) => results.reduce((sum, each) => sum + each.losses[update]!, 0) / results.length),
     metrics: aggregateMetrics(results.map(({ measures }) => measures)),
@@ -87,52 +94,104 @@ const shardedOptimizers: Record<string, OptimizerOptions> = {
   'LAMB and per-variable norms': { kind: 'lamb', learningRate: 0.05, weightDecay: 0.5, clip: { norm: 0.5 } },
 };
 
+/** The sharding, and its ranks. */
+const shardings = {
+  Optimizer: { worldSize: 3, step: { sharding: 'Optimizer', forwardSegments: 2 } },
+  Hybrid: { worldSize: 4, ranksPerPod: 2, step: { sharding: 'Hybrid', forwardSegments: 2 } },
+  Full: { worldSize: 3, step: { sharding: 'Full', forwardSegments: 3, regathered: 1 } },
+} as const satisfies Record<string, Partial<Job>>;
+
+async function checkRandomShardings(numRuns: number): Promise<void> {
+  const choices = fc.record({
+    forwardSegments: fc.integer({ min: 1, max: 4 }),
+    regathered: fc.constantFrom(0, 0.5, 1),
+    prefetch: fc.constantFrom(1, 2),
+  });
+  for (const sharding of ['Optimizer', 'Hybrid', 'Full'] as const) {
+    const worldSizes = sharding === 'Hybrid' ? fc.constant(4) : fc.integer({ min: 2, max: 4 });
+    const reducers = fc.constantFrom('host', 'device');
+    const property = fc.asyncProperty(
+      programSpecs,
+      worldSizes,
+      choices,
+      reducers,
+      async (program, worldSize, choice, reducer) => {
+        const job = { program, samples: 12, updates: 3 };
+        const whole = await train(job);
+        const split = await train({
+          ...job,
+          worldSize,
+          ranksPerPod: 2,
+          reducer,
+          engine: 'xla',
+          step: { sharding, ...choice },
+        });
+        for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(split[key], whole[key]);
+        assert.deepEqual(split.warnings, []);
+      },
+    );
+    await fc.assert(property, { numRuns, seed: sharding.length, endOnFailure: true });
+  }
+}
+
+async function checkRandomBudgets(numRuns: number): Promise<void> {
+  const worldSizes = fc.integer({ min: 2, max: 4 });
+  const property = fc.asyncProperty(programSpecs, worldSizes, fc.nat(2000), async (program, worldSize, slackBytes) => {
+    const job = { program, samples: 12, updates: 2 };
+    const within = (budgetBytes: number) =>
+      train({ ...job, worldSize, engine: 'xla', step: { sharding: 'Full', budgetBytes } });
+    const refusal = await within(1).then(() => 'not refused', String);
+    const budgetBytes = parseQuantity(/the smallest feasible budget is (\w+)/.exec(refusal)?.[1])! + slackBytes;
+    const { peakBytes, weights } = await within(budgetBytes);
+    assert.ok(peakBytes <= budgetBytes, `${peakBytes} bytes exceed ${budgetBytes}`);
+    assertClose(weights, (await train(job)).weights);
+  });
+  await fc.assert(property, { numRuns, seed: 1, endOnFailure: true });
+}
+
 /** The unsharded optimizers, which are the reference here, are tested against TensorFlow.js and PyTorch. */
-function testSharding(setup: Pick<Job, 'engine' | 'reducer'>): void {
-  const step = { shardOptimizer: true, bucketSizes: { bucketBytes: 768, maxBytes: 768 } };
-  const base = { samples: 24, updates: 4, worldSize: 3 };
+function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'): void {
+  const { worldSize, step } = shardings[kind];
+  const setup = { ...shardings[kind], engine: 'xla', reducer } as const;
+  const base = { samples: 24, updates: 4, worldSize };
 
   for (const [name, optimizer] of Object.entries(shardedOptimizers)) {
     it(`gives the weights and the optimizer state of an unsharded run: ${name}`, async () => {
       const job: Job = { ...base, program: [optimizer] };
-      const sharded = await train({ ...job, ...setup, step });
+      const sharded = await train({ ...job, ...setup });
       const unsharded = await train(job);
       assertClose(sharded.weights, unsharded.weights, 1e-5);
       assert.deepEqual(sharded.warnings, unsharded.warnings); // no deviation from the memory plan
     });
   }
 
-  it('gathers no optimizer state for a validation, unless the run ends there', async () => {
-    const job: Job = { ...base, ...setup, step, program: [adamw] };
-    const often = await train({ ...job, validationEverySteps: 1, interruption: { step: 3, by: 'earlyStopping' } });
-    const rarely = await train({ ...job, validationEverySteps: 3, interruption: { step: 3, by: 'stopRequest' } });
-    assert.equal(often.collectives, rarely.collectives);
-    const expected = await train({ ...base, program: [adamw], stopAfter: 3 });
-    for (const { weights } of [often, rarely]) assertClose(weights, expected.weights, 1e-5);
-  });
-
-  it('combines with micro-batches and recomputation', async () => {
-    const program = { ...fc.sample(programSpecs, { seed: 1 })[0]!, heads: ['tokens' as const] };
-    const job: Job = { ...base, program };
-    const saving = { ...step, microBatches: 2, recomputation: 7, forwardSegments: 3 };
-    assertClose((await train({ ...job, ...setup, step: saving })).weights, (await train(job)).weights, 1e-5);
+  it('combines with micro-batches, recomputation, tied and frozen weights, validation and completions', async () => {
+    const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
+    const saving = { ...step, microBatches: worldSize === 3 ? 2 : 3, recomputation: 7, lossChunks: 2 };
+    const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
+    for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
+    assert.equal(whole.completions.length, 1);
+    assert.deepEqual([sharded.completions, sharded.warnings], [whole.completions, []]);
   });
 
   it('resumes from a timed checkpoint at another world size, with accumulation and a skipped step', async () => {
     const job: Job = { ...base, program: [adamw, 0], accumulation: 2, updates: 6, step: { maxSkippedSteps: 1 } };
     const sharded = { ...job, ...setup, step: { ...job.step, ...step } };
-    const [state] = (await train({ ...sharded, checkpointEverySeconds: 0 })).checkpoints;
-    assert.deepEqual([state?.step, state?.skippedSteps], [4, 1]);
+    const state = (await train({ ...sharded, checkpointEverySeconds: 0 })).checkpoints[0]!;
+    assert.deepEqual([state.step, state.skippedSteps], [4, 1]);
     const expected = await train({ ...job, worldSize: 2, state: (await train({ ...job, stopAfter: 4 })).state });
-    assertClose((await train({ ...sharded, worldSize: 2, state: state! })).weights, expected.weights, 1e-5);
+    assertClose((await train({ ...sharded, worldSize: 2, state })).weights, expected.weights, 1e-5);
   });
 }
 
 describe('splitting the global batch over ranks, accumulation steps and validation batches', function () {
   this.timeout(180_000);
   before(async () => {
+    const built = new Int32Array(new SharedArrayBuffer(4));
     threads.push(
-      ...[0, 1, 2].map((rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: rank })),
+      ...[0, 1, 2, 3].map(
+        (rank) => new Worker(new URL('./rank-thread.ts', import.meta.url), { workerData: { rank, built } }),
+      ),
     );
     await Promise.all(threads.map((thread) => once(thread, 'message')));
   });
@@ -142,8 +201,44 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
   it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
-  describe('a sharded optimizer with the host reducer @native', () => testSharding({ engine: 'xla' }));
-  describe('a sharded optimizer with the device reducer @native', () => testSharding({ reducer: 'device' }));
+  describe('sharding @native', () => {
+    describe('Optimizer', () => testSharding('Optimizer', 'host'));
+    describe('Hybrid', () => testSharding('Hybrid', 'host'));
+    describe('Full', () => testSharding('Full', 'device'));
+
+    it('gives the results of one rank for random programs', () => checkRandomShardings(1));
+    it('gives them for 90 programs @long', () => checkRandomShardings(30)).timeout(1_800_000);
+    it('meets the budgets of random programs', () => checkRandomBudgets(1));
+    it('meets them for 20 programs @long', () => checkRandomBudgets(20)).timeout(1_800_000);
+
+    it('gathers weights in bfloat16', async () => {
+      const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
+      const sharded = await train({ ...job, ...shardings.Full, engine: 'xla', precision: 'bfloat16' });
+      const whole = await train(job);
+      for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key], 0.03);
+    });
+
+    it('ends with the state of the step whose validation stops the run', async () => {
+      const job: Job = { program: [adamw], samples: 24, updates: 4, worldSize: 3 };
+      const expected = await train({ ...job, stopAfter: 3 });
+      const interruption = { step: 3, by: 'earlyStopping' } as const;
+      const stopped = await train({ ...job, ...shardings.Full, engine: 'xla', validationEverySteps: 1, interruption });
+      assertClose(stopped.weights, expected.weights, 1e-5);
+    });
+
+    it('stops all ranks if one is asked to stop at a validation', async () => {
+      const job: Job = { program: [adamw], samples: 24, updates: 4, worldSize: 3 };
+      const stopped = await train({
+        ...job,
+        ...shardings.Full,
+        engine: 'xla',
+        validationEverySteps: 2,
+        stopAfter: 3,
+        stoppedRank: 1,
+      });
+      assertClose(stopped.weights, (await train({ ...job, stopAfter: 2 })).weights, 1e-5);
+    });
+  });
 
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
     it(`weights every token equally: ${program}`, async () => {

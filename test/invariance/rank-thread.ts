@@ -3,11 +3,12 @@ import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from '
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import { buildTraining } from '../../worker/compile/build.ts';
 import { allBuckets } from '../../worker/compile/plan-counts.ts';
-import type { StepOptions } from '../../worker/compile/plan-step.ts';
+import type { PlannerOptions } from '../../worker/compile/planner.ts';
 import type { DeviceAllReduce } from '../../worker/engine/device-all-reduce.ts';
 import type { Engine, EngineName } from '../../worker/engine/engine.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { EmulatedAllReduce } from '../../worker/engine/testing/emulated-all-reduce.ts';
+import { defaultCacheDirectory, openDirectoryStore } from '../../worker/engine/xla/executable-cache.ts';
 import { splitWarnings } from '../../worker/inspect/split-warnings.ts';
 import type { MetricSum } from '../../worker/membership/generated/control.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
@@ -17,10 +18,10 @@ import { runTraining } from '../../worker/step/run.ts';
 import { SnapshotLock } from '../../worker/step/snapshot-lock.ts';
 import { cases } from './cases.ts';
 import { type ProgramSpec, randomProgram } from './programs.ts';
-import { shardedProgram } from './sharded-program.ts';
+import { languageModel, shardedProgram } from './sharded-program.ts';
 
 export interface Job {
-  program: ProgramSpec | keyof typeof cases | Parameters<typeof shardedProgram>;
+  program: ProgramSpec | keyof typeof cases | 'languageModel' | Parameters<typeof shardedProgram>;
   /** Samples per optimizer update. */
   samples: number;
   updates: number;
@@ -29,8 +30,12 @@ export interface Job {
   engine?: EngineName;
   reducer?: 'host' | 'device';
   stopAfter?: number;
+  /** Only this rank has received the stop request. */
+  stoppedRank?: number;
   state?: TrainingState;
-  step?: Partial<StepOptions>;
+  step?: Partial<PlannerOptions>;
+  ranksPerPod?: number;
+  precision?: 'float32' | 'bfloat16';
   /** Adds validation to {@link shardedProgram}. */
   validationEverySteps?: number;
   /** The clock advances by one second per step. */
@@ -47,8 +52,8 @@ export interface RankResult {
   measures: readonly MetricSum[];
   /** Those of `hayate validate`, and deviations from the memory plan. */
   warnings: string[];
-  /** The number of collectives that this rank took part in. */
-  collectives: number;
+  completions: string[];
+  peakBytes: number;
 }
 
 interface Message {
@@ -58,10 +63,11 @@ interface Message {
   data: Float32Array;
 }
 
-const rank = workerData as number;
+/** `built` counts the jobs that rank 0 has compiled. The other ranks wait for it, and load its executables. */
+const { rank, built } = workerData as { rank: number; built: Int32Array };
+const store = openDirectoryStore(defaultCacheDirectory(process.env), console.error);
 const channel = new BroadcastChannel('all-reduce');
 const inbox: Message[] = [];
-let collectives = 0;
 channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
 const sleeper = new Int32Array(new SharedArrayBuffer(4));
 
@@ -71,7 +77,6 @@ function connect(group: EmulatedAllReduce, id: number, worldSize: number) {
   const rounds = group.buckets.map(() => peers.map(() => 0));
   const send = (bucket: number, data: Float32Array) => {
     rounds[bucket]![rank]! += 1;
-    collectives += 1;
     channel.postMessage({ id, from: rank, bucket, data } satisfies Message);
   };
   const receive = (bucket: number) => {
@@ -126,6 +131,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
 }
 
 function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {
+  if (program === 'languageModel') return languageModel;
   if (typeof program === 'string') return cases[program];
   if (!Array.isArray(program)) return randomProgram(program);
   const data = () => [{ x: new Float32Array(13 * 24), y: new Float32Array(24) }];
@@ -138,6 +144,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const group = new EmulatedAllReduce(worldSize);
   const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
   const batchSize = job.samples / worldSize / accumulation;
+  while (rank > 0 && Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
   const training = await buildTraining({
     program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
     parameters: {},
@@ -147,17 +154,18 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     engine,
     rank,
     singleRank: worldSize === 1,
-    ranks: { worldSize, order: 'Priority' },
+    ranks: { worldSize, ranksPerPod: job.ranksPerPod ?? 1, order: 'Priority' },
+    compilation: { store },
     ...job.step,
-  });
+  }).finally(() => rank === 0 && Atomics.store(built, 0, id + 1));
   group.buckets = allBuckets(training);
   let measures: RankResult['measures'] = [];
   const warnings = splitWarnings(training, { batchSize, worldSize });
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
+  const completions: string[] = [];
   let batches = 0;
-  collectives = 0;
-  const { state } = await runTraining({
+  const { state, measuredPeakBytes: peakBytes } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
     state: job.state ?? training.initial,
@@ -169,13 +177,14 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     clock: () => 1000 * batches,
     post: (event) => {
       if (event.kind === 'snapshot') checkpoints.push(event.state);
+      if (event.kind === 'completions') completions.push(...event.samples.map(({ completion }) => completion));
       if (event.kind !== 'step') return;
       batches += 1;
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
     },
     snapshotLock: interruption && new SnapshotLock(),
-    stopAfter: () => job.stopAfter,
+    stopAfter: () => ((job.stoppedRank ?? rank) === rank ? job.stopAfter : undefined),
     reportValidation: async (report) => {
       ({ measures } = report);
       if (report.step !== interruption?.step) return { isBest: interruption !== undefined };
@@ -183,11 +192,14 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     },
   });
   engine.allReduce?.close();
-  return { state, checkpoints, losses, measures, warnings, collectives };
+  return { state, checkpoints, losses, measures, warnings, completions, peakBytes };
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
-  const engine = await openEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'));
+  const engine = await openEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'), {
+    device: 'cpu',
+    precision: job.precision ?? 'float32',
+  });
   const result = await train(id, job, engine).catch((error: unknown) => error);
   engine.dispose();
   parentPort?.postMessage(result);

@@ -1,4 +1,57 @@
+import { type Node, transformer } from '../../worker/builtin/transformer.ts';
+import { generator } from '../../worker/engine/random.ts';
+import type { Tf } from '../../worker/engine/tf.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../worker/program/define.ts';
+import { tiedOutputHead } from '../../worker/program/layers.ts';
+
+const [contextLength, vocabSize, hiddenSize] = [8, 11, 8];
+
+function tokens(numSamples: number) {
+  const random = generator(numSamples);
+  const x = Int32Array.from({ length: numSamples * contextLength }, () => random() * vocabSize);
+  return { numSamples, x, y: x.map((token) => (token % 3 === 0 ? -100 : (token + 1) % vocabSize)) };
+}
+
+function decoder(tf: Tf, length = contextLength) {
+  const inputs = tf.input({ shape: [length], dtype: 'int32' });
+  const embedding = tf.layers.embedding({
+    inputDim: vocabSize,
+    outputDim: hiddenSize,
+    embeddingsInitializer: 'heNormal',
+  });
+  const frozen = tf.layers.dense({ units: hiddenSize, trainable: false }).apply(embedding.apply(inputs)) as Node;
+  const architecture = {
+    layers: 2,
+    heads: 2,
+    hiddenSize,
+    causal: true,
+    activation: 'gelu_new',
+    epsilon: 1e-5,
+  } as const;
+  return tf.model({
+    inputs,
+    outputs: tiedOutputHead({ embedding }).apply(transformer(tf, frozen, architecture)) as Node,
+  });
+}
+
+const tokenizer = {
+  vocabSize,
+  encode: (text: string) => [...text].map(Number),
+  decode: (ids: readonly number[]) => ids.join(' '),
+};
+
+/** Has tied and frozen weights, and validation data that gives the ranks different numbers of batches. */
+export const languageModel: TrainingProgram = {
+  model: (tf) => decoder(tf),
+  loss: 'sparseSoftmaxCrossEntropy',
+  optimizer: () => ({ kind: 'momentum', learningRate: 0.1, momentum: 0.5 }),
+  data: () => tokens(36),
+  validation: {
+    data: () => tokens(13),
+    metrics: ['perplexity'],
+    completions: () => ({ model: decoder, tokenizer: tokenizer as never, prompts: ['12'], maxNewTokens: 3 }),
+  },
+};
 
 /**
  * Has variables that span several buckets, that do not divide evenly, and that are smaller than the world size, as well

@@ -55,12 +55,16 @@ export function layOutArena(
   const arena = {
     channels: Array.from({ length: channels }, () => thread(chunkBytes)),
     computeThread: thread(Math.max(0, ...ofSmallBuckets)),
-    buckets: [] as number[],
   };
-  for (const { elements, aliasOf } of buckets) arena.buckets.push(arena.buckets[aliasOf ?? -1] ?? take(4 * elements));
+  const regions = Map.groupBy(buckets, ({ id, region }) => region ?? `bucket ${id}`);
+  const addresses: number[] = [];
+  for (const sharing of regions.values()) {
+    const address = take(4 * Math.max(...sharing.map(({ elements }) => elements)));
+    for (const { id } of sharing) addresses[id] = address;
+  }
   if (end > 2 ** 32)
     throw new RangeError(
-      `the all-reduce needs ${formatBytes(end)} of shared memory, but the limit is 4 GiB; use a model with fewer parameters`,
+      `the all-reduce needs ${formatBytes(end)} of shared memory, but the limit is 4 GiB; set memory.sharding, or use a model with fewer parameters`,
     );
-  return { bytes: end, ...arena };
+  return { bytes: end, ...arena, buckets: addresses };
 }

@@ -41,17 +41,14 @@ const thread = new CollectiveExecutor(shared, channel, queue && new Ring(queue))
 const { state, times, chunks } = thread;
 const others = receivers(rank, allRanks(worldSize));
 
-const lastLayer = plan.buckets.reduce((last, { layer }) => Math.max(last, layer), 0);
-const workItems = plan.buckets.flatMap(({ id, layer, collective, phase }): Work[] => {
+const workItems = plan.buckets.flatMap(({ id, layer, collective, phase, shards }): Work[] => {
   const route = routes[id]!;
   const assigned = route.by === 'channels' ? route.slices.filter((slice) => slice.channel === channel) : [];
   const slices = assigned.map((slice) => {
-    const shape = { elements: slice.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost, phase };
-    return { ...slice, program: programOf(collective, shape) };
+    const shape = { elements: slice.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost };
+    return { ...slice, program: programOf(collective, { ...shape, phase, shards }) };
   });
-  // The forward pass starts after the last reduce-scatter, so no all-gather may delay one.
-  const priority = phase === 'all-gather' ? lastLayer + layer : layer;
-  return slices.length === 0 ? [] : [{ bucket: id, priority, slices, done: 0 }];
+  return slices.length === 0 ? [] : [{ bucket: id, priority: layer, slices, done: 0 }];
 });
 
 /** A scheduling decision: the next bucket and how many of its slices to reduce. */

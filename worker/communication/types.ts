@@ -32,10 +32,13 @@ export interface Bucket {
   elementBytes?: number | undefined;
   /** Set if the bucket runs only one phase of two-shot. See schedule/sharding.ts. */
   phase?: Phase | undefined;
-  /** With {@link phase}: the number of shards, which is the world size. */
-  shards?: number;
-  /** The earlier bucket whose memory this one shares. */
-  aliasOf?: number;
+  /**
+   * With {@link phase}: the number of consecutive ranks that share the bucket. If that is less than the world size, a
+   * reduce-scatter also all-reduces each shard among the ranks that hold it.
+   */
+  shards?: number | undefined;
+  /** Buckets of one region share their memory. Each must be awaited and read before the next is filled. */
+  region?: number;
 }
 
 export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {

@@ -25,7 +25,9 @@ import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
+import { type PlannedSharding, shardsWeights } from './planned-sharding.ts';
 import { Planner, type PlannerOptions } from './planner.ts';
+import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
 import type { BuildSummary, PlanSummary } from './summary.ts';
 
@@ -65,6 +67,9 @@ export interface CompiledTraining {
   countEngine: Engine;
   plan: Plan;
   strategy: Strategy;
+  sharding: PlannedSharding;
+  /** Set if weights are sharded. */
+  gathers: WeightGathers | undefined;
   /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
   device: 'cpu' | 'gpu';
   receiveBytes: number;
@@ -85,6 +90,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   const data = request.data ?? (await ProgramData.open(program, context));
   checkEpochs(program.validation ?? {}, data.samples);
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
+  if (shardsWeights(planned.sharding.kind)) engine.compiler?.useCollectives();
   const countEngine = planned.counts && engine.compiler ? await openWasmEngine() : engine;
   let initial: TrainingState | undefined;
   return {
@@ -114,7 +120,13 @@ export async function planTraining(
   return {
     ...planned,
     optimizer,
-    optimizerCosts: optimizerCosts({ optimizer, graph, buckets, extraBytes: globalNormBytes }),
+    optimizerCosts: optimizerCosts({
+      optimizer,
+      graph,
+      buckets,
+      sharding: planned.sharding,
+      extraBytes: globalNormBytes,
+    }),
     captured,
     notes: [
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
@@ -165,6 +177,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     kind: 'built',
     buckets: request.singleRank ? [] : allBuckets(training),
     awaitsAll: awaitsAll(training),
+    sharding: training.sharding.kind,
     layout: stateLayout(training, request),
     hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),

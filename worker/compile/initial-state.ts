@@ -2,8 +2,6 @@ import { rangeOf } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, mapTensors, type StateLayout, specOf, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
-import { shardingOf } from '../communication/schedule/sharding.ts';
-import type { Bucket } from '../communication/types.ts';
 import { type Initialization, initializeTensor } from '../engine/fill.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { initializationOf } from '../engine/tfjs/large-weights.ts';
@@ -12,6 +10,7 @@ import { type CapturedTraining } from '../graph/capture.ts';
 import type { Variable } from '../graph/graph.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import type { OptimizerOptions } from '../program/define.ts';
+import type { PlannedSharding } from './planned-sharding.ts';
 
 /** Describes the state of step 0 without allocating it. */
 export type StateInitializers = StateLayout<TensorSpec & { initialization: Initialization }>;
@@ -37,13 +36,12 @@ export function stateInitializers(
  * this alone. Rank r holds shard r modulo their number.
  */
 export function stateLayout(
-  { initializers, buckets }: { initializers: StateInitializers; buckets: readonly Bucket[] },
+  { initializers, sharding: { shards, weights } }: { initializers: StateInitializers; sharding: PlannedSharding },
   { rank = 0 } = {},
 ): StateLayout {
-  const count = shardingOf(buckets)?.shards;
-  if (count === undefined) return mapTensors(initializers, specOf);
-  const shard = { index: rank % count, count };
-  const replicated = new Set(withoutSlots(allTensors(initializers)));
+  if (shards === 1) return mapTensors(initializers, specOf);
+  const shard = { index: rank % shards, count: shards };
+  const replicated = new Set(withoutSlots(allTensors(initializers)).filter(({ name }) => !weights.has(name)));
   return mapTensors(initializers, (tensor) => specOf(replicated.has(tensor) ? tensor : { ...tensor, shard }));
 }
 

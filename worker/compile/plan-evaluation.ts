@@ -1,19 +1,22 @@
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
-import type { Constant, Graph, ValueId } from '../graph/graph.ts';
+import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
 import { stepActions } from '../memory/actions.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planMemory } from '../memory/plan.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
-import { segmentInference } from './segments/segments.ts';
+import type { WeightGathers } from './segments/all-gathers.ts';
+import { type SegmentedInference, segmentInference } from './segments/segments.ts';
 
 /** The plan for evaluating one validation batch. */
 export interface EvaluationPlan extends EvaluationGraph {
   /** The graph of single kernels. It differs from `graph` if that is segmented. */
   captured: Graph;
   schedule: Schedule;
-  /** Maps frozen weights in this graph to the same constants in the training graph. */
+  /** With sharded weights, a rank without a batch runs this while others run `schedule`. */
+  idle: Schedule | undefined;
+  /** Maps frozen weights, shards and buffers in this graph to the same values in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
   /** Peak bytes on top of the memory that training keeps resident. */
   extraBytes: number;
@@ -39,30 +42,38 @@ export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,
   lossChunks: number,
+  gathers: WeightGathers | undefined,
 ): OrderedEvaluation {
   const chunked = chunkLoss(captured, lossChunks) ?? captured;
-  const { graph, actions } = compiler
-    ? segmentInference(chunked, { precision: compiler.settings.precision, recycling: true })
+  const { graph, actions, idle, borrowed }: SegmentedInference = compiler
+    ? segmentInference(chunked, { precision: compiler.settings.precision, recycling: true }, gathers)
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
-    const { steady, peak } = planMemory(
-      { actions },
-      { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true },
-    );
+    const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
+    const { steady, peak } = planMemory({ actions }, request);
     const shared = sharedConstants(graph, trained);
     const resident = [...graph.variables.map(({ value }) => value), ...shared.keys()];
     const residentBytes = resident.reduce((sum, value) => sum + (graph.values[value]?.bytes ?? 0), 0);
-    return { graph, captured, metrics, schedule: steady, shared, extraBytes: peak.bytes - residentBytes, lossChunks };
+    return {
+      graph,
+      captured,
+      metrics,
+      schedule: steady,
+      idle: idle && planMemory({ actions: idle }, request).steady,
+      shared: new Map([...shared, ...(borrowed ?? [])]),
+      extraBytes: peak.bytes - residentBytes,
+      lossChunks,
+    };
   };
   return { graph, plan };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {
-  const isSame = (a: Constant, b: Constant) => a.weight !== undefined && a.weight === b.weight;
+  const values = new Map(trained.constants.map(({ weight, value }) => [weight, value]));
   return new Map(
     graph.constants.flatMap((constant) => {
-      const same = trained.constants.find((other) => isSame(constant, other));
-      return same === undefined ? [] : [[constant.value, same.value] as const];
+      const same = constant.weight === undefined ? undefined : values.get(constant.weight);
+      return same === undefined ? [] : [[constant.value, same] as const];
     }),
   );
 }

@@ -1,3 +1,4 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
 import type { AllReducePlan, Bucket } from '../communication/types.ts';
 import type { EngineSettings } from '../engine/engine.ts';
@@ -9,8 +10,10 @@ import { type Plan, planMemory, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
+import { type PlannedSharding, shardsOf, shardsWeights } from './planned-sharding.ts';
 import { eagerCosts, stepTiming, type Timing, totalTime } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
+import { shardableWeights, type WeightGathers } from './segments/all-gathers.ts';
 import { segmentTraining } from './segments/segments.ts';
 
 export interface StepOptions {
@@ -20,9 +23,9 @@ export interface StepOptions {
   /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
   maxSkippedSteps?: number | undefined;
   /** Defaults to one rank. */
-  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'>;
-  /** Shards the optimizer state over all ranks (ZeRO-1, ADR 30), which needs XLA. Gradients are reduced in f32. */
-  shardOptimizer?: boolean | undefined;
+  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'> & { ranksPerPod?: number };
+  /** Defaults to `None`. The others need XLA, and reduce gradients in f32. See ADR 35. */
+  sharding?: ShardingKind | undefined;
   /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
   /** The element type in which the XLA engine all-reduces gradients. Defaults to f32. */
@@ -31,12 +34,17 @@ export interface StepOptions {
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
   microBatches?: number | undefined;
+  regathered?: number | undefined;
+  prefetch?: number | undefined;
 }
 
 /** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
 export interface OrderedStep {
   graph: Graph;
   buckets: readonly Bucket[];
+  sharding: PlannedSharding;
+  /** Set if weights are sharded. */
+  gathers?: WeightGathers | undefined;
   /** Of one micro-batch. */
   timing: () => Timing;
   /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
@@ -72,7 +80,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
     const costs = eagerCosts(graph);
     return stepTiming(captured, costs, totalTime(graph.nodes, costs) - totalTime(captured.nodes, costs), 0);
   };
-  return { graph, buckets, timing, plan };
+  return { graph, buckets, sharding: { kind: 'None', shards: 1, weights: new Set() }, timing, plan };
 }
 
 /** For an engine that compiles. */
@@ -84,16 +92,22 @@ export function segmentedStep(
   usesCollectives = false,
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
-  const { forwardSegments, recomputation, microBatches } = options;
-  const shards = options.shardOptimizer ? (ranks?.worldSize ?? 1) : 1;
-  const gradientType = singleRank || shards > 1 ? 'f32' : (options.gradientType ?? 'f32');
+  const {
+    forwardSegments,
+    recomputation,
+    microBatches = 1,
+    sharding: kind = 'None',
+    regathered = 0,
+    prefetch = 1,
+  } = options;
+  const [worldSize, shards] = [ranks?.worldSize ?? 1, shardsOf(kind, ranks)];
+  const weights = shardsWeights(kind) ? shardableWeights(captured) : new Set<string>();
+  const accumulatesShards = shardsWeights(kind) && microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
+  const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (usesCollectives ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
-  const allReduce =
-    singleRank && !skipsNonFinite
-      ? undefined
-      : { worldSize: ranks?.worldSize ?? 1, gradientType, maxBucketBytes, shards };
+  const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
   const step = segmentTraining(captured, {
     optimizer,
     precision,
@@ -101,14 +115,16 @@ export function segmentedStep(
     forwardSegments,
     recomputation,
     allReduce,
+    sharding: kind === 'None' ? undefined : { worldSize, shards, regathered, prefetch, accumulatesShards },
+    shardedWeights: weights,
     skipsNonFinite,
   });
-  const { graph, buckets } = step;
+  const { graph, buckets, gathers } = step;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
     plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
     globalNormBytes: 0,
   });
-  return { graph, buckets, timing: step.timing, plan };
+  return { graph, buckets, sharding: { kind, shards, weights }, gathers, timing: step.timing, plan };
 }
 
 function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { shardingOf } from '../communication/schedule/sharding.ts';
 import { openEngine } from '../engine/open.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
@@ -30,20 +29,44 @@ function plan(options: Partial<PlannerOptions>, target: PlanTarget = gpu) {
 describe('Planner', function () {
   this.timeout(60_000);
 
-  it('shards the optimizer state if the budget requires it, unless that is forbidden', async () => {
-    assert.ok(!shardingOf((await plan({ budgetBytes: peakBytes(await plan({})) })).buckets));
-    const budgetBytes = peakBytes(await plan({ shardOptimizer: true }));
-    assert.ok(shardingOf((await plan({ budgetBytes })).buckets));
-    await assert.rejects(plan({ budgetBytes, shardOptimizer: false }), /no plan fits .* raise memory\.budget/);
+  /** The peak of a sharding in its smallest form. */
+  const smallestBytes = async (options: Partial<PlannerOptions>) =>
+    peakBytes(await plan({ forwardSegments: layers, prefetch: 1, regathered: 1, ...options }));
+
+  it('shards as little as the budget requires, unless that is forbidden', async () => {
+    const chosen = async (budgetBytes: number) => (await plan({ budgetBytes })).sharding.kind;
+    assert.equal(await chosen(peakBytes(await plan({}))), 'None');
+    const budgetBytes = await smallestBytes({ sharding: 'Optimizer' });
+    assert.equal(await chosen(budgetBytes), 'Optimizer');
+    assert.equal(await chosen(await smallestBytes({ sharding: 'Full' })), 'Full');
+    await assert.rejects(plan({ budgetBytes, sharding: 'None' }), /no plan fits .* raise memory\.budget/);
+  });
+
+  it('holds a share of the weights, their gradients and the optimizer state, and buffers for a few layers', async () => {
+    const { plan: planned } = await plan({ sharding: 'Full', forwardSegments: layers, regathered: 1, prefetch: 2 });
+    const bufferBytes = planned.baseBytes - (4 * weightBytes) / worldSize;
+    assert.ok(bufferBytes > 0 && bufferBytes < (3.01 * weightBytes) / layers, `${bufferBytes} bytes of buffers`);
+  });
+
+  it('names the number of ranks that would meet the budget', async () => {
+    const on = (size: number) => ({ ranks: { worldSize: size, order: 'Priority' } }) as const;
+    const budgetBytes = await smallestBytes({ sharding: 'Full', ...on(16) });
+    await assert.rejects(plan({ budgetBytes }), /smallest feasible budget is .* shard over about 16 ranks/);
+    await assert.rejects(plan({ budgetBytes, ...on(15) }), /no plan fits/);
+    assert.ok(peakBytes(await plan({ budgetBytes, ...on(16) })) <= budgetBytes);
+  });
+
+  it('refuses Hybrid for pods of one rank', async () => {
+    await assert.rejects(plan({ sharding: 'Hybrid' }), /each pod has one rank; raise workers\.processesPerWorker/);
   });
 
   it('never shards without XLA, and refuses a request to', async () => {
     const eager = targetOf(await openEngine('wasm'));
     const budgetBytes = peakBytes(await plan({}, eager)) - weightBytes;
     await assert.rejects(plan({ budgetBytes }, eager), /no plan fits/);
-    await assert.rejects(plan({ shardOptimizer: true }, eager), {
+    await assert.rejects(plan({ sharding: 'Optimizer' }, eager), {
       name: 'ConfigurationError',
-      message: /^memory\.shardOptimizer needs the XLA engine; run `hayate install cpu`/,
+      message: /^memory\.sharding: Optimizer needs the XLA engine; run `hayate install cpu`/,
     });
   });
 
@@ -55,7 +78,7 @@ describe('Planner', function () {
   });
 
   it('predicts host memory for a share of the slots of a sharded optimizer, and no snapshot', async () => {
-    const [sharded, replicated] = [await plan({ shardOptimizer: true }), await plan({})];
+    const [sharded, replicated] = [await plan({ sharding: 'Optimizer' }), await plan({})];
     assert.equal(hostBytes(replicated, worldSize) - hostBytes(replicated, 1), 3 * weightBytes);
     assert.equal(hostBytes(sharded, worldSize) - hostBytes(replicated, 1), (2 / worldSize - 2) * weightBytes);
   });

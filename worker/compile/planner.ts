@@ -1,4 +1,5 @@
 import { receiveBuffers } from '../communication/device/plan.ts';
+import { bucketBytes } from '../communication/types.ts';
 import { type CompileOptions, computationOf } from '../engine/compiler.ts';
 import type { Computation } from '../engine/computation.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
@@ -9,17 +10,27 @@ import { needsExample } from '../graph/loss/objective.ts';
 import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { ConfigurationError, callProgram } from '../program/program-error.ts';
+import { smallestWorldSize } from './budget/fewest-ranks.ts';
 import { fitBudget } from './budget/fit.ts';
 import { peakBytes } from './budget/peak.ts';
 import { describeChoice, describeRefusal } from './budget/report.ts';
-import { fastestStrategy, type SearchSpace, StrategySearch } from './budget/search.ts';
+import { fastestStrategy, type SearchSpace } from './budget/search.ts';
+import {
+  checkSharding,
+  maxForwardSegments,
+  maxParts,
+  type SearchOptions,
+  shardingOptions,
+} from './budget/search-space.ts';
+import { ShardingSearch } from './budget/sharding-search.ts';
 import type { Estimate, Strategy } from './budget/strategy.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
 import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
 import { type OrderedEvaluation, orderEvaluation, traceEvaluation } from './plan-evaluation.ts';
-import { eagerStep, type OrderedStep, type StepOptions, segmentedStep } from './plan-step.ts';
+import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import { estimatedSegmentBytes, type PlanTarget } from './plan-target.ts';
+import { shardsWeights } from './planned-sharding.ts';
 import { maxRecomputationLevel } from './recomputation/select.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import {
@@ -28,13 +39,10 @@ import {
   withMicroBatchAccumulation,
   withWholeFeeds,
 } from './rewrites/micro-batches.ts';
-import { defaultForwardSegments } from './segments/outline.ts';
 
-export interface PlannerOptions extends StepOptions {
+export interface PlannerOptions extends SearchOptions {
   /** The limit for the predicted peak of a rank. By default there is none. */
   budgetBytes?: number | undefined;
-  /** Fixes the number of chunks of the output head and loss. */
-  lossChunks?: number | undefined;
   compilation?: CompileOptions;
 }
 
@@ -51,16 +59,17 @@ interface Ordered {
   evaluation: OrderedEvaluation | undefined;
 }
 
-/** More chunks or micro-batches would save little, and slow down planning and compilation. */
-const maxParts = 32;
-const maxForwardSegments = 64;
-/** Sharding sends no more bytes, but overlaps less. The network is unknown, so this fraction of a step is assumed. */
-const shardingPenalty = 0.05;
+/*
+ * The planner does not know the network, so it assumes what sharding costs. Any sharding overlaps less than an
+ * all-reduce, and a single all-gather in flight leaves the link idle more often: these are fractions of a step. Each
+ * gathered byte is copied, and partly exposed: that is in the bytes of memory traffic of recomputation/costs.ts.
+ */
+const shardingPenalty = { always: 0.05, withoutPrefetch: 0.005, perGatheredByte: { withinPod: 3, acrossPods: 10 } };
 
 /** Plans training and validation within a memory budget. It connects a traced program with the search in budget/. */
 export class Planner {
   readonly traces: Traces;
-  readonly search: StrategySearch;
+  readonly search: ShardingSearch;
   /** Why micro-batches are ruled out, if they are. */
   readonly obstacle: string | undefined;
   readonly #request: Request;
@@ -71,14 +80,7 @@ export class Planner {
 
   /** Throws for any error in the program's model, loss, metrics or optimizer. */
   static async trace(given: Request, target: PlanTarget): Promise<Planner> {
-    if (given.shardOptimizer && target.compiler === undefined) {
-      throw new ConfigurationError(
-        [
-          'memory.shardOptimizer needs the XLA engine; run `hayate install cpu` or `hayate install gpu` (Linux x64), use a worker image that has XLA, or omit the setting',
-        ],
-        'needsXla',
-      );
-    }
+    checkSharding(given, target);
     const request = { ...given, fusedAttention: target.compiler !== undefined, largeWeights: 'deferred' as const };
     const { program, parameters } = request;
     const optimizer = checkOptimizer(callProgram('optimizer', () => program.optimizer(parameters)));
@@ -93,8 +95,11 @@ export class Planner {
     this.#target = target;
     this.traces = traces;
     this.obstacle = obstacleOf(request, traces);
-    this.#space = searchSpace(request, traces.training.graph, this.obstacle === undefined, target);
-    this.search = new StrategySearch(this.#space, (strategy) => this.#estimate(strategy));
+    const { training, optimizer } = traces;
+    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.obstacle === undefined };
+    const options = shardingOptions(request, model, target);
+    this.#space = options[0]!.space;
+    this.search = new ShardingSearch(options, (strategy) => this.#estimate(strategy));
   }
 
   /** Compiles the fastest plan that fits. Otherwise throws ConfigurationError with the smallest budget. */
@@ -102,17 +107,19 @@ export class Planner {
     const { budgetBytes } = this.#request;
     if (budgetBytes === undefined) return { ...(await this.#compile(fastestStrategy(this.#space))), choice: undefined };
     const { capacityBytes = Infinity, isEstimate = false } = this.#target;
-    const refuse = (smallest: { peakBytes: number; plan: { baseBytes: number } }, isEstimated: boolean) => {
+    const refuse = async (smallest: { peakBytes: number; plan: { baseBytes: number } }, isEstimated: boolean) => {
       const sizes = { budgetBytes, smallestBytes: smallest.peakBytes, baseBytes: smallest.plan.baseBytes };
+      const enough = (await this.fewestRanks(budgetBytes)) ?? 0;
+      const fewestRanks = enough > (this.#request.ranks?.worldSize ?? 1) ? enough : undefined;
       return new ConfigurationError(
-        [describeRefusal({ ...sizes, capacityBytes, isEstimate: isEstimated, obstacle: this.obstacle })],
+        [describeRefusal({ ...sizes, capacityBytes, isEstimate: isEstimated, obstacle: this.obstacle, fewestRanks })],
         'memoryBudget',
       );
     };
     const first = await this.search.choose(budgetBytes);
     // Autotuning a step that exceeds the whole GPU could itself run out of memory.
     if (first.peakBytes > Math.max(budgetBytes, capacityBytes))
-      throw refuse(this.#size((await this.#order(first.strategy)) as Ordered, estimatedSegmentBytes), true);
+      throw await refuse(this.#size((await this.#order(first.strategy)) as Ordered, estimatedSegmentBytes), true);
     const compiled = new Set<Computation>();
     const { chosen, ...result } = await fitBudget(this.search, budgetBytes, async (strategy) => {
       const attempt = await this.#compile(strategy);
@@ -123,7 +130,7 @@ export class Planner {
     // Only now, so that each attempt reuses the executables that it has in common with earlier ones.
     const kept = new Set(fits ? computationsOf(result.graph, result.evaluation?.graph) : []);
     this.#target.compiler?.unload(compiled.difference(kept));
-    if (!fits) throw refuse(result, isEstimate);
+    if (!fits) throw await refuse(result, isEstimate);
     const fastest = await this.search.choose(Infinity);
     return { ...result, choice: chosen === fastest ? undefined : describeChoice(budgetBytes, fastest, chosen) };
   }
@@ -146,14 +153,47 @@ export class Planner {
     return Math.min(...candidates.map((candidate) => candidate?.peakBytes ?? Infinity));
   }
 
+  /**
+   * About the smallest world size at which a plan meets the budget, with the same batch per rank and whole pods.
+   * Undefined if there is none.
+   */
+  async fewestRanks(budgetBytes: number): Promise<number | undefined> {
+    const { sharding = 'Auto', ranks = { worldSize: 1, order: 'Priority' } } = this.#request;
+    if (this.#target.compiler === undefined || sharding === 'None') return undefined;
+    const { ranksPerPod = 1 } = ranks;
+    const smallest = (await this.search.smallest()).strategy;
+    const kind = sharding === 'Auto' ? 'Full' : sharding;
+    const changes =
+      smallest.sharding === kind ? {} : { regathered: 1, prefetch: 1, forwardSegments: maxForwardSegments };
+    const peakAt = async (worldSize: number) => {
+      const request = {
+        ...this.#request,
+        singleRank: worldSize === 1,
+        ranks: { ...ranks, worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) },
+      };
+      const strategy =
+        worldSize === 1 ? { ...smallest, sharding: 'None' as const } : { ...smallest, ...changes, sharding: kind };
+      return this.#size((await this.#order(strategy, request))!, estimatedSegmentBytes, request).peakBytes;
+    };
+    return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
+  }
+
   async #estimate(strategy: Strategy): Promise<Estimate | undefined> {
     const ordered = await this.#order(strategy);
     if (ordered === undefined) return undefined;
     const sized = this.#size(ordered, this.#target.compiler ? estimatedSegmentBytes : this.#target.bytesOf);
     const { time, recomputedFraction } = ordered.step.timing();
+    const { sharding, microBatches, prefetch } = strategy;
+    const { always, withoutPrefetch, perGatheredByte } = shardingPenalty;
+    const gathered = ordered.step.buckets.filter(({ phase }) => phase === 'all-gather' && shardsWeights(sharding));
+    const isWithinPod = ordered.step.sharding.shards <= (this.#request.ranks?.ranksPerPod ?? 1);
+    const gatherTime =
+      perGatheredByte[isWithinPod ? 'withinPod' : 'acrossPods'] *
+      gathered.reduce((sum, each) => sum + bucketBytes(each), 0);
+    const penalty = sharding === 'None' ? 0 : always + (prefetch === 1 ? withoutPrefetch : 0);
     return {
       peakBytes: sized.peakBytes,
-      time: time * (strategy.microBatches + (strategy.shardOptimizer ? shardingPenalty : 0)),
+      time: (time + gatherTime) * microBatches + time * penalty,
       recomputedFraction,
     };
   }
@@ -167,24 +207,32 @@ export class Planner {
       this.#request.compilation ?? {},
     );
     const graph = withWholeFeeds(step.graph, strategy.microBatches);
-    return { ...this.#size(ordered, this.#target.bytesOf), graph, strategy, notes };
-  }
-
-  async #order(strategy: Strategy): Promise<Ordered | undefined> {
-    const graph = await this.#graph(strategy.microBatches, strategy.lossChunks);
-    if (graph === undefined) return undefined;
-    const [{ optimizer }, { compiler }, options] = [this.traces, this.#target, { ...this.#request, ...strategy }];
     return {
-      step: compiler
-        ? segmentedStep(graph, optimizer, options, compiler.settings, this.#target.usesCollectives)
-        : eagerStep(graph, optimizer, options),
-      // Validation has no micro-batches, so it needs more chunks for the same size.
-      evaluation: this.#evaluation(Math.min(maxParts, strategy.lossChunks * strategy.microBatches)),
+      ...this.#size(ordered, this.#target.bytesOf),
+      graph,
+      strategy,
+      sharding: step.sharding,
+      gathers: step.gathers,
+      notes,
     };
   }
 
-  #size({ step, evaluation: ordered }: Ordered, bytesOf: PlanTarget['bytesOf']) {
-    const { ranks = { worldSize: 1, order: 'Priority' }, maxSkippedSteps } = this.#request;
+  async #order(strategy: Strategy, request = this.#request): Promise<Ordered | undefined> {
+    const graph = await this.#graph(strategy.microBatches, strategy.lossChunks, !shardsWeights(strategy.sharding));
+    if (graph === undefined) return undefined;
+    const [{ optimizer }, { compiler }, options] = [this.traces, this.#target, { ...request, ...strategy }];
+    const step = compiler
+      ? segmentedStep(graph, optimizer, options, compiler.settings, this.#target.usesCollectives)
+      : eagerStep(graph, optimizer, options);
+    // Validation has no micro-batches, so it needs more chunks for the same size.
+    return {
+      step,
+      evaluation: this.#evaluation(Math.min(maxParts, strategy.lossChunks * strategy.microBatches), step),
+    };
+  }
+
+  #size({ step, evaluation: ordered }: Ordered, bytesOf: PlanTarget['bytesOf'], request = this.#request) {
+    const { ranks = { worldSize: 1, order: 'Priority' }, maxSkippedSteps } = request;
     const [{ buckets }, { countGraph }] = [step, this.traces.training];
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
@@ -192,24 +240,29 @@ export class Planner {
     const skipVote = maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
     const device = this.#target.compiler?.settings.device ?? 'cpu';
     const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);
-    const receiveBytes = this.#target.usesCollectives ? 0 : 4 * (urgent + bulk);
+    const receiveBytes = this.#target.usesCollectives || shardsWeights(step.sharding.kind) ? 0 : 4 * (urgent + bulk);
     const bytes = peakBytes({ plan, device, receiveBytes, validation: evaluation && { evaluation } });
     return { plan, globalNormBytes, evaluation, buckets, counts, skipVote, device, receiveBytes, peakBytes: bytes };
   }
 
-  async #graph(microBatches: number, lossChunks: number): Promise<Graph | undefined> {
-    const key = `${microBatches} ${lossChunks}`;
-    if (!this.#graphs.has(key)) {
-      const unchunked = await (lossChunks === 1 ? this.#accumulatingGraph(microBatches) : this.#graph(microBatches, 1));
-      this.#graphs.set(key, unchunked && chunkLoss(unchunked, lossChunks));
-    }
-    return this.#graphs.get(key);
+  /** Without `hasAccumulators`, the step accumulates its gradients in their shards. */
+  async #graph(microBatches: number, lossChunks: number, hasAccumulators: boolean): Promise<Graph | undefined> {
+    const accumulates = hasAccumulators && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
+    const key = `${microBatches} ${lossChunks} ${accumulates}`;
+    if (this.#graphs.has(key)) return this.#graphs.get(key);
+    const isTraced = lossChunks === 1 && !accumulates;
+    const base = await (isTraced
+      ? this.#microBatchGraph(microBatches)
+      : this.#graph(microBatches, 1, lossChunks > 1 && accumulates));
+    const graph =
+      base && chunkLoss(lossChunks === 1 && accumulates ? withGradientAccumulation(base) : base, lossChunks);
+    this.#graphs.set(key, graph);
+    return graph;
   }
 
-  async #accumulatingGraph(microBatches: number): Promise<Graph | undefined> {
-    const { training, optimizer } = this.traces;
-    if (microBatches === 1)
-      return (optimizer.gradientAccumulationSteps ?? 1) > 1 ? withGradientAccumulation(training.graph) : training.graph;
+  async #microBatchGraph(microBatches: number): Promise<Graph | undefined> {
+    const { training } = this.traces;
+    if (microBatches === 1) return training.graph;
     const resized = withBatchSize(this.#request, this.#request.batchSize / microBatches);
     const micro = await captureTraining(resized).catch(ignoreFixedBatchSize);
     return micro && scalesWithBatch(training.graph, micro.graph, microBatches)
@@ -217,10 +270,12 @@ export class Planner {
       : undefined;
   }
 
-  #evaluation(lossChunks: number): OrderedEvaluation | undefined {
+  #evaluation(lossChunks: number, { gathers }: OrderedStep): OrderedEvaluation | undefined {
     const { evaluation } = this.traces;
-    if (evaluation !== undefined && !this.#evaluations.has(lossChunks))
-      this.#evaluations.set(lossChunks, orderEvaluation(evaluation, this.#target, lossChunks));
+    if (evaluation === undefined) return undefined;
+    if (gathers !== undefined) return orderEvaluation(evaluation, this.#target, lossChunks, gathers);
+    if (!this.#evaluations.has(lossChunks))
+      this.#evaluations.set(lossChunks, orderEvaluation(evaluation, this.#target, lossChunks, undefined));
     return this.#evaluations.get(lossChunks);
   }
 }
@@ -242,29 +297,4 @@ function obstacleOf(
   if (maxSkippedSteps) return 'training.maxSkippedSteps is set';
   if (needsExample(program.loss)) return 'a custom loss may not be a mean over samples';
   return microBatchObstacle(training.graph, batchSize);
-}
-
-/** A dimension that the request sets is fixed. */
-function searchSpace(request: Request, graph: Graph, allowsMicroBatches: boolean, target: PlanTarget): SearchSpace {
-  const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
-  const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
-  const isSingleRank = request.singleRank === true || (request.ranks?.worldSize ?? 1) === 1;
-  const canShard = !isSingleRank && target.compiler !== undefined;
-  const divisors = [1];
-  for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
-    if (request.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
-  }
-  return {
-    recomputation: unlessFixed(request.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
-    forwardSegments: unlessFixed(
-      request.forwardSegments,
-      doubling(
-        defaultForwardSegments(graph, canShard && target.compiler?.settings.device === 'cpu'),
-        maxForwardSegments,
-      ),
-    ),
-    lossChunks: unlessFixed(request.lossChunks, doubling(1, maxParts)),
-    microBatches: unlessFixed(request.microBatches, divisors),
-    shardOptimizer: canShard ? unlessFixed(request.shardOptimizer, [false, true]) : [false],
-  };
 }

@@ -1,3 +1,4 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Layer } from '../communication/schedule/predict-step.ts';
@@ -23,6 +24,7 @@ export interface BuildSummary extends PlanSummary {
   buckets: readonly Bucket[];
   /** See `AllReducePlan.awaitsAll`. */
   awaitsAll: boolean;
+  sharding: ShardingKind;
   /** What this rank holds of the state. */
   layout: StateLayout;
   hasInitialWeights: boolean;
@@ -37,8 +39,8 @@ export interface BuildSummary extends PlanSummary {
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
   /**
-   * Time per layer, normalized to a one-second step. Unset with gradient accumulation, micro-batches, a sharded
-   * optimizer or training.maxSkippedSteps.
+   * Time per layer, normalized to a one-second step. Unset with gradient accumulation, micro-batches, sharding
+   * or training.maxSkippedSteps.
    */
   work?: readonly Layer[];
   /** Set if gradients are all-reduced directly between GPUs. */

@@ -1,4 +1,4 @@
-import type { Computation, TensorType } from './computation.ts';
+import type { CommunicationBuffer, Computation } from './computation.ts';
 import type { KernelCall } from './kernel-call.ts';
 import type { EngineSettings } from './settings.ts';
 import type { Handle } from './tensor.ts';
@@ -47,7 +47,9 @@ export interface Compiler {
   /** Page-locks host memory until the engine is disposed, so that a GPU copies to it directly. Throws EngineError. */
   pin(memory: Uint8Array): void;
   /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
-  allocateGradients(types: readonly TensorType[]): Handle[];
+  allocateGradients(types: readonly CommunicationBuffer[]): Handle[];
+  /** Makes a GPU use NCCL's collectives, which sharded weights need. Call it before `allReduce` connects. */
+  useCollectives(): void;
   /** On the CPU, overwrites a buffer of floats from element `first` on, with what was all-reduced on the host. */
   writeRange(buffer: Handle, first: number, data: Float32Array): void;
   /** Replaces the contents of a buffer. */

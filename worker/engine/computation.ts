@@ -17,6 +17,18 @@ export function tensorBytes({ shape, type }: TensorType): number {
   return elementsOf(shape) * elementBytes[type];
 }
 
+/** A buffer on which collectives run. */
+export interface CommunicationBuffer extends TensorType {
+  /** Buffers of one region share their memory, so writing to one loses the contents of the others. */
+  region?: number | undefined;
+}
+
+/** The sets of buffers that share their memory, each with its largest first. */
+export function regionsOf<T extends CommunicationBuffer>(buffers: readonly T[]): T[][] {
+  const regions = Map.groupBy(buffers, (buffer) => buffer.region ?? buffer);
+  return [...regions.values()].map((region) => region.toSorted((a, b) => tensorBytes(b) - tensorBytes(a)));
+}
+
 /** A pure function of tensors that is compiled to one executable. Its calls refer to `values` by index. */
 export interface Computation {
   /** The output of a kernel is converted to its declared type. */

@@ -1,6 +1,6 @@
 import type { Transfer } from '../communication/transfer-times.ts';
 import type { AllReducePlan, LinkConstants, Phase } from '../communication/types.ts';
-import type { TensorType } from './computation.ts';
+import type { CommunicationBuffer } from './computation.ts';
 import type { Diagnostics } from './diagnostics.ts';
 import type { Handle } from './tensor.ts';
 
@@ -14,10 +14,17 @@ export interface AllReduceWatchdog {
 
 export type DeviceClock = Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'>;
 
+export interface DevicePlace {
+  rank: number;
+  worldSize: number;
+  /** See `Bucket.shards`. Rank r owns shard r mod `shards`. Defaults to the world size. */
+  shards?: number | undefined;
+}
+
 /** One collective on a range of a gradient buffer, in elements. */
 export interface DeviceCollective {
   bucket: number;
-  /** Undefined for an all-reduce. Otherwise the range consists of equal shards, and rank r owns the r-th. */
+  /** Undefined for an all-reduce. Otherwise the range consists of equal shards. See {@link DevicePlace.shards}. */
   phase?: Phase | undefined;
   first: number;
   elements: number;
@@ -41,7 +48,7 @@ export interface DeviceAllReduce {
   /**
    * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
    */
-  connect(uniqueId: Uint8Array, place: { rank: number; worldSize: number }, watch: AllReduceWatchdog): void;
+  connect(uniqueId: Uint8Array, place: DevicePlace, watch: AllReduceWatchdog): void;
   /** Measures the links. All ranks call it after connecting. `maxBytes` is the largest bucket. Throws like `check`. */
   calibrate(clock: DeviceClock, place: { rank: number; worldSize: number }, maxBytes: number): LinkConstants;
   /** Call it before {@link allocate}. */
@@ -50,7 +57,7 @@ export interface DeviceAllReduce {
    * Allocates zeroed `f32` or `bf16` gradient buffers, and invalidates earlier ones. The buffers may be donated, and
    * belong to the all-reduce.
    */
-  allocate(buffers: readonly TensorType[]): Handle[];
+  allocate(buffers: readonly CommunicationBuffer[]): Handle[];
   /**
    * Launches a collective in place on a buffer from {@link allocate}. It runs after previously enqueued compute and
    * after all earlier collectives, and overlaps with later compute. All ranks must launch the same collectives in the

@@ -20,8 +20,8 @@ export interface Value {
   storage?: ElementType;
 }
 
-/** `backward` and `update` are roles of whole segments. */
-export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update';
+/** `backward`, `update` and `copy` are roles of whole segments. A `copy` fills or empties a collective's buffer. */
+export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update' | 'copy';
 
 /** One kernel call. Its inputs and outputs are graph values. */
 export interface Node extends KernelCall {
@@ -71,8 +71,11 @@ export interface Constant {
 /** State besides the variables that the segments of a step update in place. */
 export type Resident = { value: ValueId } & (
   | { kind: 'slot'; variable: number; slot: number }
-  | { kind: 'gradients' }
-  /** Which shard of the optimizer state this rank owns. */
+  /** A buffer on which collectives run. See `CommunicationBuffer.region`. */
+  | { kind: 'gradients'; region?: number }
+  /** This rank's part of a reduced gradient. Initially zero. */
+  | { kind: 'gradientShard' }
+  /** Which shard of the state this rank owns. */
   | { kind: 'shardIndex' }
   /**
    * The host reads the loss during the next step. A new buffer for it would shift the addresses of that step, and XLA

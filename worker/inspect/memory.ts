@@ -21,6 +21,7 @@ type MemoryPrediction = Pick<
   | 'readAheadBytes'
   | 'allocatedBytes'
   | 'reusedBytes'
+  | 'sharding'
   | 'choices'
   | 'optimizerCosts'
   | 'stockPeakBytes'
@@ -57,6 +58,7 @@ export async function predictMemory(
     readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
+    sharding: planned.sharding.kind,
     choices: planned.notes,
     optimizerCosts,
     stockPeakBytes: await stockPeakBytes(request),

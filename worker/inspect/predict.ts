@@ -18,7 +18,7 @@ import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { programDirectory } from '../program/directory.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
-import { resolveLocation } from '../storage/location.ts';
+import { isS3, resolveLocation } from '../storage/location.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
 import { type Planned, predictMemory } from './memory.ts';
@@ -94,14 +94,15 @@ export async function predict(
       batchSize,
       seed: training.seed,
       recycling: memory.recycling,
-      shardOptimizer: memory.shardOptimizer,
+      sharding: memory.sharding,
+      sharesStorage: isS3(spec.checkpoint.directory),
       // An estimate must not reject a job that the workers could run.
       budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
       singleRank: ranks === 1,
       maxSkippedSteps: training.maxSkippedSteps,
       gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
-      ranks: { worldSize: ranks, order: communication.order },
+      ranks: { worldSize: ranks, ranksPerPod: workers.processesPerWorker, order: communication.order },
     };
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];
@@ -138,6 +139,7 @@ export async function predict(
       globalBatchSize: training.globalBatchSize,
       settings,
       engine: engine?.name,
+      requestedSharding: memory.sharding,
       ...memoryPrediction,
       ...(duration && { duration }),
       ...(scaling && { scaling }),

@@ -1,3 +1,4 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { PredictedWorld } from '../communication/schedule/predict-world.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 
@@ -37,6 +38,9 @@ export interface Prediction {
   allocatedBytes: number;
   /** The part of `allocatedBytes` that reuses memory freed in the same step. */
   reusedBytes: number;
+  sharding: ShardingKind;
+  /** `memory.sharding`. */
+  requestedSharding: ShardingKind | 'Auto';
   /** Notes from the compiler. */
   choices: readonly string[];
   /** Descriptions of the overhead of optimizer settings. */
@@ -53,8 +57,8 @@ export interface Prediction {
 export interface TradeOff {
   /** By decreasing peak. Times are relative to the first. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
-  /** The batch size is per rank and without micro-batches. */
-  budget?: { bytes: number; largestBatchSize: number };
+  /** The batch size is per rank and without micro-batches. `fewestRanks` keeps the job's batch size per rank. */
+  budget?: { bytes: number; largestBatchSize: number; fewestRanks?: number | undefined };
 }
 
 export interface ScalingOptions {

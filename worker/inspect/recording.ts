@@ -7,6 +7,7 @@ import { betweenSeconds, layersOf, recordedSeconds, replay } from '../timeline/r
 import { traceOf } from '../timeline/trace.ts';
 
 export { bucketBytes } from '../communication/types.ts';
+export { isSharded } from '../timeline/recorded-step.ts';
 
 /** One recorded step and the timeline that contains it. */
 export interface Recording {

@@ -9,7 +9,7 @@ export async function predictTradeOff(
   { strategy, plan: { baseBytes } }: { strategy: Strategy; plan: { baseBytes: number } },
   { batchSize, budgetBytes }: { batchSize: number; budgetBytes?: number | undefined },
 ): Promise<TradeOff> {
-  const path = await planner.search.descend(0);
+  const path = await planner.search.tradeOffs(budgetBytes ?? Infinity);
   const chosen = (await planner.search.estimate(strategy)) as Candidate;
   const [fastest, smallest] = [path[0], path.at(-1)] as [Candidate, Candidate];
   const plans = [...new Set([...path, chosen])]
@@ -26,6 +26,7 @@ export async function predictTradeOff(
     plans,
     budget: {
       bytes: budgetBytes,
+      fewestRanks: await planner.fewestRanks(budgetBytes),
       largestBatchSize: await largestSize(peakOf, { firstSize: batchSize, baseBytes, budgetBytes }),
     },
   };

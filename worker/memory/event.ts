@@ -20,8 +20,8 @@ export type Event =
   | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
   | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
-  /** Makes the compute thread or GPU stream wait for the bucket's all-reduce. */
-  | { kind: 'await'; bucket: number }
+  /** Makes the compute thread or GPU stream wait for the bucket: of the previous step, unless `isCurrent`. */
+  | { kind: 'await'; bucket: number; isCurrent?: true }
   /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
   | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
   /** Applies the local gradient to a variable in place, without an all-reduce. */
@@ -33,7 +33,7 @@ export type Event =
   /** Stores the running gradient total `value` in its accumulator, or zeroes the accumulator if `isLast` is set. */
   | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
   /** Copies buckets that were all-reduced on the host back into their gradient buffer. */
-  | { kind: 'copyBack'; value: ValueId; buckets: readonly number[] }
+  | { kind: 'copyBack'; value: ValueId; buckets: readonly number[]; isCurrent?: true }
   | { kind: 'run'; node: number }
   /** Copies a slice of a final local gradient, starting at `first`, into the bucket. A GPU needs no copy. */
   | {

@@ -35,6 +35,7 @@ const roles: Readonly<Record<Node['role'], string>> = {
   weightGradient: 'weight gradient',
   backward: 'backward',
   update: 'update',
+  copy: 'copy',
 };
 
 /** Adds the current event to the message of an EngineError. Other errors are returned unchanged. */

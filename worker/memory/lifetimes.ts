@@ -3,23 +3,30 @@ import type { Action, Event } from './event.ts';
 
 /** Indices of the action that defines a value and of its last reader. They are equal if the value is never read. */
 export interface Lifetime {
+  value: ValueId;
   first: number;
   last: number;
 }
 
 /**
  * Lifetimes of the values defined in a step, including aliases. Variables and constants outlive the step and have none.
+ * Weights that are gathered twice have two.
  */
-export function lifetimes(graph: Graph, actions: readonly Action[]): Map<ValueId, Lifetime> {
+export function lifetimes(graph: Graph, actions: readonly Action[]): Lifetime[] {
+  const all: Lifetime[] = [];
   const found = new Map<ValueId, Lifetime>();
   actions.forEach((action, at) => {
     for (const value of readsOf(graph, action)) {
       const lifetime = found.get(value);
       if (lifetime !== undefined) lifetime.last = at;
     }
-    for (const value of definedBy(graph, action)) found.set(value, { first: at, last: at });
+    for (const value of definedBy(graph, action)) {
+      const lifetime = { value, first: at, last: at };
+      found.set(value, lifetime);
+      all.push(lifetime);
+    }
   });
-  return found;
+  return all;
 }
 
 /** Values that an event defines. */

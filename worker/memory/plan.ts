@@ -61,8 +61,6 @@ export interface Plan extends Schedules {
   drain: Schedule;
   /** If the XLA engine skips non-finite steps: reads whether all reduced gradients are finite. */
   finiteCheck?: Schedule;
-  /** If the XLA engine shards the optimizer: all-gathers and reads each slot. */
-  slotGathers?: readonly Schedule[];
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
   /** Peak memory over all step variants. `event` indexes `steady.events`. */
@@ -74,7 +72,6 @@ export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
-  slotGathers?: readonly (readonly Action[])[] | undefined;
 }
 
 /** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
@@ -97,7 +94,6 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
   const events = microBatches === 1 ? last : repeatForMicroBatches(accumulating, last, request);
   const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
-  const slotGathers = (variants.slotGathers ?? []).map((actions) => withFrees(graph, actions, true));
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
   const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
   const schedulesOf = (all: readonly Event[]): Schedules => {
@@ -109,14 +105,10 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
     ...(variants.accumulating && microBatches === 1 && { accumulating: schedulesOf(accumulating) }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
-    ...(variants.slotGathers && { slotGathers: slotGathers.map(scheduleOf) }),
     baseBytes,
     peak: {
       ...peak,
-      bytes: Math.max(
-        peak.bytes,
-        ...[accumulating, finiteCheck, ...slotGathers].map((part) => simulated(part).peak.bytes),
-      ),
+      bytes: Math.max(peak.bytes, ...[accumulating, finiteCheck].map((part) => simulated(part).peak.bytes)),
     },
   };
 }
@@ -146,7 +138,7 @@ function splitDeferred(
   const [deferred, current]: [Event[], Event[]] = [[], []];
   for (const event of events) {
     const isDeferred =
-      ['await', 'copyBack', 'update', 'average'].includes(event.kind) ||
+      (['await', 'copyBack', 'update', 'average'].includes(event.kind) && !('isCurrent' in event)) ||
       ('isDeferred' in event && event.isDeferred) ||
       (event.kind === 'run' && graph.nodes[event.node]?.role === 'update') ||
       (event.kind === 'constrain' && !singleRank) ||
@@ -159,10 +151,12 @@ function splitDeferred(
 
 function persistentBytes(graph: Graph, optimizerSlots: number): number {
   const bytesOf = (id: ValueId) => graph.values[id]?.bytes ?? 0;
-  const constants = [...graph.constants, ...(graph.residents ?? [])].reduce(
-    (sum, { value }) => sum + bytesOf(value),
-    0,
+  const regions = Map.groupBy([...graph.constants, ...(graph.residents ?? [])], (each) =>
+    'region' in each ? each.region : each,
   );
+  const constants = regions
+    .values()
+    .reduce((sum, region) => sum + Math.max(...region.map(({ value }) => bytesOf(value))), 0);
   return graph.variables.reduce((sum, { value, kind, constraint }) => {
     const constants = constraint?.constants.reduce((more, { data }) => more + data.byteLength, 0) ?? 0;
     const slots = kind === 'trained' ? optimizerSlots * bytesOf(value) : 0;
@@ -173,7 +167,7 @@ function persistentBytes(graph: Graph, optimizerSlots: number): number {
 /** Frees each value right after the last action that reads it or, without `recycling`, at the end of the step. */
 function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean): Event[] {
   const dying = new Map<number, ValueId[]>();
-  for (const [value, { last }] of lifetimes(graph, actions)) {
+  for (const { value, last } of lifetimes(graph, actions)) {
     const at = recycling ? last : actions.length - 1;
     const others = dying.get(at);
     if (others === undefined) dying.set(at, [value]);

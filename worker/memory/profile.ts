@@ -11,6 +11,7 @@ const passes: Readonly<Record<Node['role'], string>> = {
   weightGradient: 'weight gradient',
   backward: 'backward pass',
   update: 'update',
+  copy: 'communication',
 };
 
 /** Names such as `conv2d1`, starting at layer 1. */
@@ -33,7 +34,7 @@ export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMe
     const event = events[at];
     return event?.kind === 'run' ? graph.nodes[event.node] : undefined;
   };
-  const backward = events.findIndex((_, at) => !['forward', 'update'].includes(nodeAt(at)?.role ?? 'forward'));
+  const backward = events.findIndex((_, at) => !['forward', 'update', 'copy'].includes(nodeAt(at)?.role ?? 'forward'));
   const worst = nodeAt(peak.event);
   const layer = worst && layerNames(graph)[worst.layer - 1];
   return {

@@ -36,7 +36,7 @@ export class Completions {
   /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#decoder ??= await planDecoder(this.#training);
-    if (this.#decoder === undefined) return undefined;
+    if (this.#decoder === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
     const { tokenizer, prompts, maxNewTokens, length, plan } = this.#decoder;
     const { context, close } = this.#evaluator.open(1, plan);
     const predict = (tokens: readonly number[]) => {
@@ -52,7 +52,7 @@ export class Completions {
         const promptText = tokenizer.decode(tokens);
         for (let count = 0; count < maxNewTokens; count++) {
           await setImmediate(); // lets a stop request arrive
-          if (isStopped()) return undefined;
+          if (!this.#evaluator.joinBatch(isStopped)) return undefined;
           const token = predict(tokens);
           if (token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token)) break;
           // An embedding may be padded with rows that are not tokens.
@@ -62,14 +62,20 @@ export class Completions {
         // Decoded with the prompt, because SentencePiece strips a leading space.
         completions.push({ prompt, completion: tokenizer.decode(tokens).slice(promptText.length) });
       }
-      return completions;
+      return (await this.#evaluator.awaitOthers(isStopped)) ? completions : undefined;
     } finally {
       close();
     }
   }
 }
 
-async function planDecoder({ request, captured, graph, validation }: CompiledTraining): Promise<Decoder | undefined> {
+async function planDecoder({
+  request,
+  captured,
+  graph,
+  validation,
+  gathers,
+}: CompiledTraining): Promise<Decoder | undefined> {
   const { engine, program, parameters } = request;
   const options = await (async () => await program.validation?.completions?.(parameters))().catch((error: unknown) => {
     throw asProgramError('validation.completions', error);
@@ -86,7 +92,7 @@ async function planDecoder({ request, captured, graph, validation }: CompiledTra
   const traced = await traceEvaluation({ ...request, program: decoding, batchSize: 1, example }, captured, target);
   // No chunk has more rows than one of validation, which the memory budget covers.
   const chunkRows = Math.ceil((request.batchSize * trainedLength) / (validation?.evaluation.lossChunks ?? 1));
-  const ordered = orderEvaluation(traced, target, Math.ceil(length / chunkRows));
+  const ordered = orderEvaluation(traced, target, Math.ceil(length / chunkRows), gathers);
   await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
   return { ...options, length, plan: ordered.plan(graph, target.bytesOf) };
 }

@@ -1,4 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises';
+import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
 import { targetOf } from '../compile/plan-target.ts';
@@ -79,9 +80,11 @@ export class Evaluator {
           opened = undefined; // avoids a double close if planning throws
           opened = this.open(samples, await this.#plannedFor(samples));
         }
+        if (!this.joinBatch(isStopped)) return undefined;
         const { planned, context } = opened;
         const { read } = trainStep(planned.schedule, context, feeds, 0);
         const statistics = read[0]?.data as Float32Array;
+        context.reducer.check();
         if (!statistics.every(Number.isFinite)) this.#options.onNonFinite();
         addTo(totals, planned.metrics, statistics);
         count += samples;
@@ -92,13 +95,42 @@ export class Evaluator {
           );
         }
         await turn(); // lets a stop request arrive
-        if (isStopped()) return undefined;
       }
     } finally {
       opened?.close();
       await pass.chunks.return?.();
     }
-    return isStopped() ? undefined : [...totals.values()];
+    return (await this.awaitOthers(isStopped)) ? [...totals.values()] : undefined;
+  }
+
+  /**
+   * Call before each forward pass. With sharded weights, all ranks take part in it, so they vote on stopping.
+   * @returns false if the pass must not run. Otherwise, {@link awaitOthers} must follow the last pass.
+   */
+  joinBatch(isStopped: () => boolean): boolean {
+    return !this.#vote(true, isStopped()).isStopped;
+  }
+
+  /** With sharded weights, supplies this rank's shards until no rank has a batch left. Returns false after a stop. */
+  async awaitOthers(isStopped: () => boolean): Promise<boolean> {
+    const { evaluation } = this.#options;
+    for (; ; await turn()) {
+      const vote = this.#vote(false, isStopped());
+      if (vote.isStopped || !vote.hasBatch) return !vote.isStopped;
+      const { context, close } = this.open(0, evaluation);
+      trainStep(evaluation.idle!, context, [], 0);
+      close();
+    }
+  }
+
+  /** Whether any rank has a batch, and whether any has stopped. Without sharded weights, only this rank counts. */
+  #vote(hasBatch: boolean, isStopped: boolean): { hasBatch: boolean; isStopped: boolean } {
+    const { training, context } = this.#options;
+    if (training.gathers === undefined) return { hasBatch, isStopped };
+    const { validationVote } = shardingOf(training.buckets)!;
+    context.reducer.submitCounts(validationVote, Float32Array.of(Number(hasBatch), Number(isStopped)));
+    const [batches, stops] = context.reducer.awaitCounts(validationVote);
+    return { hasBatch: batches !== 0, isStopped: stops !== 0 };
   }
 
   async close(): Promise<void> {
@@ -139,7 +171,7 @@ export class Evaluator {
     const resized = withBatchSize({ ...request, example: data.example }, samples);
     const traced = await traceEvaluation(resized, training.captured, target);
     const lossChunks = Math.ceil((evaluation.lossChunks * samples) / request.batchSize);
-    const ordered = orderEvaluation(traced, target, lossChunks);
+    const ordered = orderEvaluation(traced, target, lossChunks, training.gathers);
     await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
     const planned = ordered.plan(training.graph, target.bytesOf);
     this.#planned.set(samples, planned);

@@ -20,7 +20,7 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
       isValidationStep: validator?.isDue(step) === true,
       ...checkpointer.poll(accumulates),
     }));
-    if (due.shouldValidate && !due.shouldStop) await validator?.run();
+    if (due.shouldValidate) await (due.shouldStop ? validator?.cancel() : validator?.run());
     await checkpointer.save(due);
     await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
   }

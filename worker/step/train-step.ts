@@ -26,7 +26,7 @@ export function trainStep(
   recorder?: StepRecorder,
 ): StepResult {
   const result: StepResult = { exposedSeconds: 0, read: [] };
-  const now: CurrentStep = { batch, step, result, isTimed: recorder?.step === step + 1 };
+  const now: CurrentStep = { batch, step, result, isTimed: recorder?.needsTimesOf(step + 1) === true };
   for (const [index, event] of events.entries()) {
     recorder?.before(event);
     try {

@@ -1,6 +1,5 @@
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { takeShards } from '../checkpoint/state-buffer.ts';
-import { shardingOf } from '../communication/schedule/sharding.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
 import { stateLayout } from '../compile/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
@@ -196,10 +195,11 @@ export class Trainer {
 
 /** Rank 0 records timelines of some steps, if they overlap with an all-reduce. */
 function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
-  if (rank > 0 || worldSize === 1 || training.skipVote !== undefined || shardingOf(training.buckets)) return undefined;
+  if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {
     graph: training.graph,
-    bucketLayers: training.buckets.map(({ layer }) => layer),
+    bucketLayers: training.buckets.filter(({ holdsCounts }) => !holdsCounts).map(({ layer }) => layer),
+    isSharded: training.sharding.kind !== 'None',
     transferOf: (bucket: number) => reducer.transferOf(bucket),
     onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),
     clock: reducer.clock,

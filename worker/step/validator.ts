@@ -15,6 +15,8 @@ export interface Validator {
   isDue: (step: number) => boolean;
   /** Evaluates this rank's shard, waits for the group's decision, and stops the trainer if the group stops. */
   run: () => Promise<void>;
+  /** Call instead of `run` on a rank that is stopping. With sharded weights, other ranks may be waiting for it. */
+  cancel: () => Promise<unknown>;
   close: () => Promise<void>;
 }
 
@@ -53,8 +55,10 @@ export function openValidator(
   const completions = new Completions(training, evaluator);
   const generate = async (step: number) => {
     // With early stopping, any validation may be the last.
-    if (rank > 0 || (step > 0 && step < steps && options.patience === undefined)) return;
-    const samples = await completions.generate(() => stopAfter() !== undefined);
+    if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
+    const isStopped = () => stopAfter() !== undefined;
+    if (rank > 0) return void (await evaluator.awaitOthers(isStopped));
+    const samples = await completions.generate(isStopped);
     if (samples !== undefined) post({ kind: 'completions', step, samples });
   };
 
@@ -63,7 +67,8 @@ export function openValidator(
     // A stop request does not cancel the final validation.
     const isStopping = () => step < steps && stopAfter() !== undefined;
     const measures = await evaluator.evaluate(isStopping);
-    await generate(step);
+    // Ranks with sharded weights agree on a stop, so either all of them generate or none.
+    if (measures !== undefined) await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
     const mustWait = () => savesBest && snapshotLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([snapshotLock?.released(), setTimeout(stopPollMs)]);
@@ -76,5 +81,5 @@ export function openValidator(
     await evaluator.begin();
     if (trainer.completedSteps > 0 ? isDue(trainer.completedSteps) : options.onStart) await run();
   };
-  return { begin, isDue, run, close: () => evaluator.close() };
+  return { begin, isDue, run, cancel: () => evaluator.awaitOthers(() => true), close: () => evaluator.close() };
 }

@@ -3,6 +3,7 @@ import { allTensors } from '../checkpoint/state-buffer.ts';
 import { tensorNames } from '../compile/initial-state.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
 import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
+import type { CommunicationBuffer } from '../engine/computation.ts';
 import type { EagerEngine, Engine } from '../engine/engine.ts';
 import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
@@ -208,21 +209,22 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights): Ledg
     ledger.hold(constant.value, engine.upload(weights.constantData(constant), shape, dtype, storage));
   }
   for (const { value, index } of graph.variables) ledger.hold(value, weights.handleOf(index));
-  const gradients: Value[] = [];
+  const buffers: (CommunicationBuffer & { value: number })[] = [];
   for (const resident of graph.residents ?? []) {
     const { kind, value } = resident;
+    const { shape, storage: type = 'f32' } = graph.values[value]!;
     if (kind === 'slot') ledger.hold(value, weights.handleOf(resident.variable, resident.slot));
     else if (kind === 'loss') ledger.hold(value, engine.upload(Float32Array.of(0), [], 'float32'));
     else if (kind === 'squaredNorm') ledger.hold(value, engine.upload(Float32Array.of(-1), [], 'float32'));
     else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
     else if (kind === 'shardIndex') ledger.hold(value, engine.upload(Int32Array.of(weights.shard.index), [], 'int32'));
-    else gradients.push(graph.values[value] as Value);
+    else if (kind === 'gradientShard') ledger.hold(value, engine.upload(new Float32Array(shape[0]!), shape, 'float32'));
+    else buffers.push({ value, shape, type, region: resident.region });
   }
-  if (gradients.length > 0) {
-    const types = gradients.map(({ shape, storage = 'f32' }) => ({ shape, type: storage }));
+  if (buffers.length > 0) {
     ledger.holdAll(
-      gradients.map(({ id }) => id),
-      engine.compiler?.allocateGradients(types) ?? [],
+      buffers.map(({ value }) => value),
+      engine.compiler?.allocateGradients(buffers) ?? [],
     );
   }
   return ledger;

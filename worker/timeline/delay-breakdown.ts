@@ -2,7 +2,7 @@ import { allReduceSeconds } from '../communication/schedule/cost.ts';
 import { type DelayCause, predictDelays } from '../communication/schedule/delay-causes.ts';
 import { planRoutes } from '../communication/schedule/routes.ts';
 import { bucketBytes } from '../communication/types.ts';
-import type { RecordedStep, Timeline } from './recorded-step.ts';
+import { type Activity, isSharded, type RecordedStep, type Timeline } from './recorded-step.ts';
 import { betweenSeconds, launchesOf, layersOf, planOf, recordedSeconds, secondsIn } from './replay.ts';
 
 /**
@@ -10,6 +10,7 @@ import { betweenSeconds, launchesOf, layersOf, planOf, recordedSeconds, secondsI
  * - `copies`: the compute thread copied or sent gradients
  * - `straggler`: another rank was late
  * - `slowLink`: the link was slower than during calibration
+ * - `sharding`: only in a sharded step, which waited for its all-gathers and reduce-scatters
  * - `other`: unattributed time, such as CPU contention
  */
 export type MeasuredDelayCause = DelayCause | 'copies' | 'straggler' | 'slowLink' | 'other';
@@ -18,10 +19,11 @@ export interface DelayBreakdown {
   seconds: number;
   lowerBoundSeconds: number;
   /** Seconds per cause. They sum to `seconds − lowerBoundSeconds`. */
-  causes: Readonly<Record<MeasuredDelayCause, number>>;
+  causes: Readonly<Record<MeasuredDelayCause, number> & { sharding?: number }>;
 }
 
 export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
+  if (isSharded(timeline)) return shardedBreakdown(step);
   const plan = planOf(timeline);
   const { constants } = timeline;
   const between = { betweenSeconds: betweenSeconds(step), launches: launchesOf(step) };
@@ -61,6 +63,24 @@ export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBre
   const slowLink = Math.min(unexpected - straggler, total(waits.map(({ slow }) => slow)));
   const other = unexpected - straggler - slowLink;
   return { seconds, lowerBoundSeconds, causes: { ...expected, straggler, slowLink, other } };
+}
+
+/** The simulator models only all-reduces, so the lower bound is the measured compute time. */
+function shardedBreakdown(step: RecordedStep): DelayBreakdown {
+  const secondsOf = (activity: Activity) =>
+    total(step.intervals.map(({ kind, startMs, endMs }) => (kind === activity ? (endMs - startMs) / 1000 : 0)));
+  const [seconds, copies, sharding] = [recordedSeconds(step), secondsOf('markReady'), secondsOf('wait')];
+  const unknown = {
+    latency: 0,
+    reduction: 0,
+    order: 0,
+    algorithm: 0,
+    bucketing: 0,
+    straggler: 0,
+    slowLink: 0,
+    other: 0,
+  };
+  return { seconds, lowerBoundSeconds: seconds - copies - sharding, causes: { ...unknown, copies, sharding } };
 }
 
 function total(values: readonly number[]): number {

@@ -73,6 +73,7 @@ export const timeline = z.object({
       layer: z.int().min(1),
       elements: z.int().min(0),
       elementBytes: z.int().min(1).optional(),
+      phase: z.enum(['reduce-scatter', 'all-gather']).optional(),
       collective: z.enum([...collectives, 'nccl']),
       reason: z.string(),
     }),
@@ -82,10 +83,17 @@ export const timeline = z.object({
 });
 export type Timeline = z.output<typeof timeline>;
 
-/** Labels a bucket with its layers, e.g. `conv2d1` or `conv2d1 … dense2`. */
-export function bucketLabel({ buckets, layers }: Timeline, bucket: number): string {
-  const first = buckets[bucket]!.layer;
-  const next = buckets.find(({ layer }) => layer > first)?.layer ?? layers.length + 1;
+export function isSharded({ buckets }: Timeline): boolean {
+  return buckets.some(({ phase }) => phase !== undefined);
+}
+
+/** Labels a bucket with its layers, e.g. `conv2d1`, `conv2d1 … dense2` or `all-gather of dense2`. */
+export function bucketLabel(timeline: Timeline, bucket: number): string {
+  const { buckets, layers } = timeline;
+  const { layer: first, phase } = buckets[bucket]!;
+  if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
+  const next = buckets.find((other) => other.layer > first && other.phase === phase)?.layer ?? layers.length + 1;
   const nameOf = (layer: number) => layers[layer - 1]?.name || `layer ${layer}`;
-  return next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;
+  const names = next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;
+  return phase === undefined ? names : `${phase} of ${names}`;
 }

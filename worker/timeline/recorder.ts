@@ -10,6 +10,8 @@ export interface RecordedTraining {
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
+  /** A step awaits its own collectives, and its forward pass has some too. */
+  isSharded?: boolean;
 }
 
 /**
@@ -47,6 +49,7 @@ export class StepRecorder {
   /** One-based. The next step is observed too, since it consumes this step's gradients. */
   readonly step: number;
   readonly #starts: ActivityStart[] = [];
+  #hasBegunBackward = false;
   /** When each bucket was submitted. */
   readonly #ready = new Map<number, number>();
   readonly #awaited: Awaited[] = [];
@@ -58,6 +61,11 @@ export class StepRecorder {
     this.step = step;
   }
 
+  /** Whether the collectives that the one-based `step` submits are part of the recording. */
+  needsTimesOf(step: number): boolean {
+    return step === this.step || this.#options.isSharded === true;
+  }
+
   /** Called before the thread executes `event`. */
   before(event: Event): void {
     const last = this.#starts.at(-1);
@@ -66,7 +74,7 @@ export class StepRecorder {
     if (isSame && this.#waiting === undefined && event.kind !== 'await' && event.kind !== 'submit') return;
     const now = this.#startActivity(activity);
     if (event.kind === 'submit') this.#ready.set(event.bucket, now);
-    if (event.kind === 'await') this.#waiting = { bucket: event.bucket, needed: now };
+    if (event.kind === 'await' && this.#hasBegunBackward) this.#waiting = { bucket: event.bucket, needed: now };
   }
 
   /** Called after the last event of a step. */
@@ -111,6 +119,7 @@ export class StepRecorder {
   #startActivity({ kind, layer }: Pick<ActivityStart, 'kind' | 'layer'>): number {
     const now = this.#options.clock.now();
     this.#starts.push({ kind, layer, at: now });
+    this.#hasBegunBackward ||= kind === 'backward';
     if (this.#waiting === undefined) return now;
     const { bucket } = this.#waiting;
     const [ready, transfer] = [this.#ready.get(bucket), this.#options.transferOf(bucket)];
@@ -125,6 +134,7 @@ export class StepRecorder {
     switch (event.kind) {
       case 'run': {
         const { role, layer } = this.#options.graph.nodes[event.node]!;
+        if (role === 'copy') return { kind: 'markReady', layer };
         return { kind: role === 'forward' || role === 'update' ? role : 'backward', layer };
       }
       case 'await':

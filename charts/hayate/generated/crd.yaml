@@ -416,19 +416,27 @@ versions:
                 description: Device memory planning.
                 default:
                   recycling: true
+                  sharding: Auto
                 properties:
                   budget:
                     type: string
-                    description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and a sharded optimizer that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
+                    description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
                     maxLength: 32
                     pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$
                   recycling:
                     type: boolean
                     description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.
                     default: true
-                  shardOptimizer:
-                    type: boolean
-                    description: Shard the optimizer state over all ranks (ZeRO-1). Needs the XLA engine. If unset, it is sharded if the memory budget requires it.
+                  sharding:
+                    type: string
+                    description: "What the ranks divide among themselves. None: nothing, as with DDP. Optimizer: the optimizer state (ZeRO-1). Hybrid: also the weights, within each pod (HSDP). Full: also the weights, over all ranks (FSDP), which for several pods needs checkpoints on S3 or a shared volume. Auto shards only if that is the fastest way to meet the budget. Sharding needs the XLA engine."
+                    default: Auto
+                    enum:
+                      - Auto
+                      - None
+                      - Optimizer
+                      - Hybrid
+                      - Full
               checkpoint:
                 type: object
                 description: Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.
@@ -1045,6 +1053,10 @@ versions:
                         type: string
                         description: A decimal number encoded as a string.
                         maxLength: 32
+                  sharding:
+                    type: string
+                    description: The value of memory.sharding that the plan uses. Never Auto.
+                    maxLength: 64
                   network:
                     type: object
                     description: "name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup."

@@ -1,6 +1,7 @@
 import { formatSeconds } from '@hayate/worker/format.ts';
-import { type Recording, replayRecording, type StepReplay } from '@hayate/worker/inspect/recording.ts';
+import { isSharded, type Recording, replayRecording, type StepReplay } from '@hayate/worker/inspect/recording.ts';
 import type { CommandOf } from '../command.ts';
+import { CommandError } from '../command-error.ts';
 import { table } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { recordedSteps } from './explain.ts';
@@ -10,6 +11,10 @@ type Env = Readonly<Record<string, string | undefined>>;
 /** Simulates a recorded step with another link or all-reduce order. @returns the exit status */
 export async function replayStep(options: CommandOf<'replay'>, terminal: Terminal, env: Env): Promise<number> {
   for await (const recorded of recordedSteps(options, terminal, env)) {
+    if (isSharded(recorded.timeline)) {
+      const why = 'replay simulates only all-reduces; hayate explain shows its recorded steps';
+      throw new CommandError('BadInput', `${recorded.job} is sharded, and ${why}`);
+    }
     const replayed = replayRecording(recorded, { bitsPerSecond: options.bandwidth, latencySeconds: options.latency });
     const { job, step } = recorded;
     const event = { job, step: step.step, ...replayed };

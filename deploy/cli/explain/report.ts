@@ -1,5 +1,5 @@
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
-import { bucketBytes, type DelayCause, type StepAnalysis } from '@hayate/worker/inspect/recording.ts';
+import { bucketBytes, type DelayCause, isSharded, type StepAnalysis } from '@hayate/worker/inspect/recording.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import { table } from '../format.ts';
 
@@ -26,7 +26,7 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
       ? []
       : significant.map(([cause, part]) => `    ${formatSeconds(part).padStart(8)}  ${delayCauseLabels[cause]}`)),
     '',
-    '  All-reduce timeline, relative to the start of the backward pass:',
+    `  ${isSharded(timeline) ? 'Communication' : 'All-reduce'} timeline, relative to the start of the backward pass:`,
     '',
     ...table([
       ['bucket', 'size', 'ready', 'started', 'reduced', 'needed', 'exposed', 'layers'],
@@ -52,6 +52,15 @@ export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: numbe
       : before.length > 0
         ? `${ms(startMs - readyMs)} later, behind ${before.length === 1 ? 'bucket' : 'buckets'} ${before.join(', ')}`
         : `${ms(startMs - readyMs)} later, when the other ranks were ready too`;
+  if (isSharded(timeline)) {
+    return [
+      `  bucket ${id} is the ${buckets[id]!.layers}, ${formatBytes(bucketBytes(size))}`,
+      `    ready    at ${ms(readyMs)}`,
+      `    started  ${behind}`,
+      `    ended    at ${ms(endMs)}`,
+      `    needed   at ${ms(neededMs)}${waitedMs < minWaitMs ? '' : `: the step waited for ${ms(waitedMs)}`}`,
+    ];
+  }
   return [
     `  bucket ${id} has the gradients of ${buckets[id]!.layers}, ${formatBytes(bucketBytes(size))}`,
     `    ready    at ${ms(readyMs)}, in the backward pass`,

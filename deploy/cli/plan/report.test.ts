@@ -21,6 +21,8 @@ const onCpu: Prediction = {
   readAheadBytes: 2 * mib,
   allocatedBytes: 160 * mib,
   reusedBytes: 80 * mib,
+  sharding: 'None',
+  requestedSharding: 'Auto',
   choices: [],
   optimizerCosts: [],
   stockPeakBytes: 400 * mib,
@@ -35,8 +37,10 @@ describe('predictionLines', () => {
       { peakBytes: 200 * mib, relativeTime: 1, description: 'no recomputation', isChosen: false },
       { peakBytes: 100 * mib, relativeTime: 1.1, description: '2 micro-batches', isChosen: true },
     ];
-    const tradeOff = { plans, budget: { bytes: 128 * mib, largestBatchSize: 40 } };
-    const shown = text({ ...onGpu, engine: undefined, tradeOff });
+    const tradeOff = { plans, budget: { bytes: 128 * mib, largestBatchSize: 40, fewestRanks: 2 } };
+    const shown = text({ ...onGpu, engine: undefined, sharding: 'Full', tradeOff });
+    assert.match(shown, /sharding {2}Full, the fastest way to meet the budget/);
+    assert.match(shown, /the job needs at least 2 GPUs/);
     assert.match(shown, /predicted peak per worker \(an estimate\)/);
     assert.match(shown, /budget {4}128 MiB, which fits about 40 samples per worker/);
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
@@ -95,6 +99,8 @@ describe('predictionEvent', () => {
       namespace: 'default',
       workers: 2,
       ranks: 2,
+      sharding: 'None',
+      requestedSharding: 'Auto',
       batchSize: 64,
       globalBatchSize: 128,
       device: 'gpu',

@@ -32,7 +32,10 @@ export function predictionLines(prediction: Prediction): string[] {
     ...(stock > peakBytes
       ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]
       : []),
-    ...(prediction.tradeOff === undefined ? [] : tradeOffLines(prediction.tradeOff, noun)),
+    ...(prediction.tradeOff === undefined ? [] : tradeOffLines(prediction.tradeOff, noun, settings.device)),
+    ...(ranks > 1 && (prediction.tradeOff?.budget || prediction.sharding !== 'None')
+      ? [row('sharding', shardingText(prediction))]
+      : []),
     row(
       'host',
       `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
@@ -43,13 +46,21 @@ export function predictionLines(prediction: Prediction): string[] {
   ];
 }
 
-function tradeOffLines({ plans, budget }: TradeOff, noun: string): string[] {
+function tradeOffLines({ plans, budget }: TradeOff, noun: string, device: 'cpu' | 'gpu'): string[] {
   const limit =
     budget === undefined
       ? 'set memory.budget to choose a smaller plan and to see the largest batch that fits'
       : `${formatBytes(budget.bytes)}, which fits about ${count(budget.largestBatchSize, 'sample')} per ${noun} without micro-batches`;
   return [
     row('budget', limit),
+    ...(budget?.fewestRanks === undefined
+      ? []
+      : [
+          row(
+            '',
+            `the job needs at least ${count(budget.fewestRanks, device === 'gpu' ? 'GPU' : 'rank')} with this budget and batch size per ${noun}`,
+          ),
+        ]),
     row('plans', 'estimated peak and relative step time'),
     ...plans.map(({ isChosen, peakBytes, relativeTime, description }) =>
       row(
@@ -58,6 +69,10 @@ function tradeOffLines({ plans, budget }: TradeOff, noun: string): string[] {
       ),
     ),
   ];
+}
+
+function shardingText({ sharding, requestedSharding }: Prediction): string {
+  return `${sharding}, ${requestedSharding === 'Auto' ? 'the fastest way to meet the budget' : 'as set in memory.sharding'}`;
 }
 
 function podRequestBytes({ hostBytes, ranks, workers }: Prediction): number {

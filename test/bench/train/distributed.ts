@@ -19,6 +19,8 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   batchSize: number;
   seed: number;
   budgetBytes?: number | undefined;
+  /** Defaults to `Auto`. */
+  sharding?: WorkerConfig['memory']['sharding'];
   worldSize: number;
   channels: number;
   engine: 'wasm' | 'xla';
@@ -226,7 +228,11 @@ function configOf(options: DistributedOptions, rank: number): WorkerConfig {
       precision: precisionNames[precision],
     },
     communication: { ...communication, gradientPrecision: precisionNames[options.gradientPrecision ?? 'float32'] },
-    memory: { ...(options.budgetBytes && { budget: `${options.budgetBytes / 1024}Ki` }), recycling: true },
+    memory: {
+      ...(options.budgetBytes && { budget: `${options.budgetBytes / 1024}Ki` }),
+      recycling: true,
+      sharding: options.sharding ?? 'Auto',
+    },
     checkpoint: { everySteps: 2 ** 31 - 1, keep: 1, directory: 'checkpoints' },
     startupSeconds: timeoutSeconds,
   };

@@ -1,9 +1,10 @@
 import { setImmediate } from 'node:timers/promises';
 import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../../worker/compile/build.ts';
-import { initializeState } from '../../../worker/compile/initial-state.ts';
+import { initializeState, stateLayout } from '../../../worker/compile/initial-state.ts';
 import type { DeviceMemory } from '../../../worker/engine/diagnostics.ts';
 import type { Reuse } from '../../../worker/memory/measured-reuse.ts';
+import type { GradientReducer } from '../../../worker/step/gradient-reducer.ts';
 import { singleRankReducer } from '../../../worker/step/loopback.ts';
 import { Trainer } from '../../../worker/step/trainer.ts';
 
@@ -26,7 +27,11 @@ export async function trainSingleRank(
   training: CompiledTraining,
   steps: number,
   warmupSteps: number = defaultWarmUpSteps,
-  { observer, pause }: { observer?: Observer | undefined; pause?: () => Promise<void> | undefined } = {},
+  {
+    observer,
+    pause,
+    reducer = singleRankReducer(training),
+  }: { observer?: Observer | undefined; pause?: () => Promise<void> | undefined; reducer?: GradientReducer } = {},
 ) {
   const counted = warmupSteps + steps;
   const observed = counted + (observer?.steps ?? 0);
@@ -38,11 +43,11 @@ export async function trainSingleRank(
   let deviceMemory: DeviceMemory | undefined;
   let reuse: Reuse | undefined;
   let exact = true;
-  const state = allocateState(training.initializers);
+  const state = allocateState(stateLayout(training));
   await initializeState(training.initializers, state);
   const trainer = new Trainer({
     training,
-    reducer: singleRankReducer(training),
+    reducer,
     state,
     rank: 0,
     worldSize: 1,

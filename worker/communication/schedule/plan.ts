@@ -66,8 +66,7 @@ export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   // much as an empty all-to-all.
   const wakingSeconds = allReduceSeconds('one-shot', 0, ranks, constants);
   const chosen = buckets.map((bucket): ScheduledBucket => {
-    if (bucket.phase !== undefined)
-      return { ...bucket, collective: 'two-shot', reason: `${bucket.phase} for the sharded optimizer` };
+    if (bucket.phase !== undefined) return { ...bucket, collective: 'two-shot', reason: `${bucket.phase} of shards` };
     const bytes = bucketBytes(bucket);
     const [oneShot, ...others] = candidates(worldSize).map((one) => allReduceSeconds(one, bytes, ranks, constants));
     const isWorthWaking = oneShot! - Math.min(...others) > wakingSeconds;

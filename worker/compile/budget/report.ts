@@ -20,10 +20,12 @@ export interface Refusal {
   isEstimate: boolean;
   /** Why the planner could not use micro-batches. */
   obstacle: string | undefined;
+  /** The world size at which the budget would be met, if any. */
+  fewestRanks: number | undefined;
 }
 
 export function describeRefusal(refusal: Refusal): string {
-  const { budgetBytes, smallestBytes, baseBytes, capacityBytes, isEstimate, obstacle } = refusal;
+  const { budgetBytes, smallestBytes, baseBytes, capacityBytes, isEstimate, obstacle, fewestRanks } = refusal;
   const [unit, suffix] = smallestBytes < 2 ** 24 ? [2 ** 10, 'Ki'] : [2 ** 20, 'Mi'];
   const smallest = `${isEstimate ? 'an estimated ' : ''}${Math.ceil(smallestBytes / unit)}${suffix}`;
   const moreMemory =
@@ -34,8 +36,10 @@ export function describeRefusal(refusal: Refusal): string {
     baseBytes > budgetBytes
       ? 'train fewer weights, or use an optimizer with less state'
       : `or lower the batch size per rank${obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`}`;
+  const moreRanks =
+    fewestRanks === undefined ? '' : `shard over about ${fewestRanks} ranks with the same batch size per rank, `;
   return (
     `no plan fits the memory budget of ${formatBytes(budgetBytes)}; the smallest feasible budget is ${smallest}, ` +
-    `of which weights and optimizer state take ${formatBytes(baseBytes)}; ${moreMemory}, ${advice}`
+    `of which weights and optimizer state take ${formatBytes(baseBytes)}; ${moreMemory}, ${moreRanks}${advice}`
   );
 }

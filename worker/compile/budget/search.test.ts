@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { largestSize } from './largest-size.ts';
 import { StrategySearch } from './search.ts';
+import { ShardingSearch } from './sharding-search.ts';
 import type { Strategy } from './strategy.ts';
 
 const space = {
@@ -10,28 +12,79 @@ const space = {
   forwardSegments: [4],
   lossChunks: [1, 2, 4],
   microBatches: [1],
-  shardOptimizer: [false, true],
-};
-const bytesOf = ({ recomputation, lossChunks, shardOptimizer }: Strategy) =>
-  1000 - 160 * recomputation + 400 / lossChunks + (shardOptimizer ? 100 : 200);
+  sharding: ['Full'],
+  regathered: [0, 1],
+  prefetch: [1],
+} as const;
+const bytesOf = ({ recomputation, lossChunks, regathered }: Strategy) =>
+  1000 - 160 * recomputation + 400 / lossChunks + (regathered ? 100 : 200);
 const newSearch = () =>
   new StrategySearch(space, async (strategy) => ({
     peakBytes: bytesOf(strategy),
-    time: 100 + 10 * strategy.recomputation + strategy.lossChunks + 20 * Number(strategy.shardOptimizer),
+    time: 100 + 10 * strategy.recomputation + strategy.lossChunks + 20 * strategy.regathered,
     recomputedFraction: 0,
   }));
 
 describe('StrategySearch', () => {
   it('uses the cheapest savings first, and no more than the budget requires', async () => {
     const chosen = async (budgetBytes: number) => {
-      const { recomputation, lossChunks, shardOptimizer } = (await newSearch().choose(budgetBytes)).strategy;
-      return [recomputation, lossChunks, shardOptimizer];
+      const { recomputation, lossChunks, regathered } = (await newSearch().choose(budgetBytes)).strategy;
+      return [recomputation, lossChunks, regathered];
     };
-    assert.deepEqual(await chosen(1600), [0, 1, false]);
-    assert.deepEqual(await chosen(1400), [0, 2, false]);
-    assert.deepEqual(await chosen(1060), [1.5, 4, false]);
-    assert.deepEqual(await chosen(800), [2.5, 4, true]);
-    assert.deepEqual(await chosen(1), [3, 4, true]);
+    assert.deepEqual(await chosen(1600), [0, 1, 0]);
+    assert.deepEqual(await chosen(1400), [0, 2, 0]);
+    assert.deepEqual(await chosen(1060), [1.5, 4, 0]);
+    assert.deepEqual(await chosen(800), [2.5, 4, 1]);
+    assert.deepEqual(await chosen(1), [3, 4, 1]);
+  });
+});
+
+describe('ShardingSearch', () => {
+  /** Full saves 700 bytes for 5 units of time, and each level of recomputation 160 bytes for 10. */
+  const choose = async (budgetBytes: number, isLastResort: boolean) => {
+    const options = (['None', 'Full'] as const).map((sharding) => ({
+      space: { ...space, sharding: [sharding], lossChunks: [1], regathered: [0] },
+      stateBytes: 0,
+      isLastResort: isLastResort && sharding === 'Full',
+    }));
+    const search = new ShardingSearch(options, async (strategy) => ({
+      peakBytes: bytesOf(strategy) - (strategy.sharding === 'Full' ? 700 : 0),
+      time: 100 + 10 * strategy.recomputation + (strategy.sharding === 'Full' ? 5 : 0),
+      recomputedFraction: 0,
+    }));
+    return (await search.choose(budgetBytes)).strategy.sharding;
+  };
+  const budgets = [1600, 1560, 1200, 1000, 1];
+
+  it('shards only if that is the fastest way to meet the budget', async () => {
+    const chosen = await Promise.all(budgets.map((budgetBytes) => choose(budgetBytes, false)));
+    assert.deepEqual(chosen, ['None', 'None', 'Full', 'Full', 'Full']);
+  });
+
+  it('uses a last resort only if nothing else fits', async () => {
+    const chosen = await Promise.all(budgets.map((budgetBytes) => choose(budgetBytes, true)));
+    assert.deepEqual(chosen, ['None', 'None', 'None', 'Full', 'Full']);
+  });
+});
+
+describe('smallestWorldSize', () => {
+  it('is the first size that fits, in whole pods', async () => {
+    const bytes = fc.nat(100_000);
+    const property = fc.asyncProperty(
+      bytes,
+      bytes,
+      bytes,
+      fc.constantFrom(1, 3, 8),
+      async (fixed, state, budgetBytes, ranksPerPod) => {
+        const peakAt = (size: number) => fixed + Math.ceil((10 * state) / size);
+        const sizes = Array.from({ length: 4096 }, (_, at) => at + 1);
+        const first = sizes.find(
+          (size) => (size < ranksPerPod || size % ranksPerPod === 0) && peakAt(size) <= budgetBytes,
+        );
+        assert.equal(await smallestWorldSize(async (size) => peakAt(size), { ranksPerPod, budgetBytes }), first);
+      },
+    );
+    await fc.assert(property, { numRuns: 30 });
   });
 });
 

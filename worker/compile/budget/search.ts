@@ -10,7 +10,7 @@ export type Estimator = (strategy: Strategy) => Promise<Estimate | undefined>;
 const minSaving = 0.005;
 /** The first value of a dimension may cost memory, for example for an accumulator, which only later ones recover. */
 const lookahead = 2;
-/** Recomputation needs cuts, which a small model does not have by default. */
+/** Recomputing and gathering again need cuts, which a small model does not have by default. */
 const minRecomputedSegments = 4;
 /** The resolution of the recomputation level. */
 const stepsPerLevel = 8;
@@ -66,7 +66,7 @@ export class StrategySearch {
       }
     }
     for (const dimension of this.#dimensions) {
-      for (const value of this.#space[dimension].filter((each) => each < best.strategy[dimension]).reverse()) {
+      for (const value of this.#valuesFrom(best.strategy, dimension, -1).reverse()) {
         if (!(await consider({ ...best.strategy, [dimension]: value }))) break;
       }
     }
@@ -81,7 +81,7 @@ export class StrategySearch {
   }
 
   async #move({ strategy, peakBytes }: Candidate, dimension: keyof Strategy): Promise<Candidate | undefined> {
-    const ahead = this.#space[dimension].filter((value) => value > strategy[dimension]);
+    const ahead = this.#valuesFrom(strategy, dimension, 1);
     for (const value of dimension === 'recomputation' ? ahead : ahead.slice(0, lookahead)) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
       if (candidate === undefined || candidate.peakBytes <= (1 - minSaving) * peakBytes) return candidate;
@@ -91,8 +91,17 @@ export class StrategySearch {
     return undefined;
   }
 
+  /** The values of a dimension that are slower (1) or faster (−1) than the strategy's. */
+  #valuesFrom(strategy: Strategy, dimension: keyof Strategy, direction: 1 | -1): Strategy[keyof Strategy][] {
+    const values: readonly Strategy[keyof Strategy][] = this.#space[dimension];
+    // A recomputation level may lie between two values.
+    const position = (value: Strategy[keyof Strategy]) =>
+      dimension === 'recomputation' ? Number(value) : values.indexOf(value);
+    return values.filter((value) => Math.sign(position(value) - position(strategy[dimension])) === direction);
+  }
+
   #withCuts(strategy: Strategy): Strategy {
-    if (strategy.recomputation === 0) return strategy;
+    if (strategy.recomputation === 0 && strategy.regathered === 0) return strategy;
     const enough = this.#space.forwardSegments.find((count) => count >= minRecomputedSegments) ?? 1;
     return { ...strategy, forwardSegments: Math.max(strategy.forwardSegments, enough) };
   }

@@ -1,3 +1,4 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { Timing } from '../recomputation/costs.ts';
 
 /** The ways in which a step trades time for memory. None changes its result beyond rounding. */
@@ -8,7 +9,11 @@ export interface Strategy {
   forwardSegments: number;
   lossChunks: number;
   microBatches: number;
-  shardOptimizer: boolean;
+  sharding: ShardingKind;
+  /** The fraction of the segments whose weights are freed after the forward pass, and gathered again. */
+  regathered: number;
+  /** The number of all-gathers in flight. */
+  prefetch: number;
 }
 
 export interface Estimate extends Timing {
@@ -21,13 +26,15 @@ export interface Candidate extends Estimate {
 }
 
 export function describeCandidate({ strategy, recomputedFraction }: Candidate): string {
-  const { forwardSegments, lossChunks, microBatches, shardOptimizer } = strategy;
+  const { forwardSegments, lossChunks, microBatches, sharding, regathered, prefetch } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);
   return [
+    ...(sharding === 'None' ? [] : [`${sharding} sharding`]),
+    ...(regathered > 0 ? [`gather ${100 * regathered} % of the weights again`] : []),
+    ...(prefetch > 1 ? [`prefetch ${prefetch} segments`] : []),
     percent === 0 ? 'no recomputation' : `recompute ${percent} % of the forward pass`,
     ...(lossChunks > 1 ? [`loss in ${lossChunks} chunks`] : []),
     ...(microBatches > 1 ? [`${microBatches} micro-batches`] : []),
-    ...(shardOptimizer ? ['sharded optimizer state'] : []),
     ...(forwardSegments > 1 ? [`about ${forwardSegments} forward segments`] : []),
   ].join(', ');
 }

@@ -1,5 +1,4 @@
 import { elementsOf } from '../../engine/tensor.ts';
-import { withGradientAccumulation } from '../../graph/accumulate.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../../graph/batch-dependence.ts';
 import { dependentsOf, type Graph, isView, type Value, type ValueId, type Variable } from '../../graph/graph.ts';
 import { GraphEditor } from './graph-editor.ts';
@@ -33,7 +32,7 @@ function modelNodes(graph: Graph) {
   );
 }
 
-/** Makes the graph of one of `count` micro-batches accumulate the mean of their gradients and losses. */
+/** Makes the graph of one of `count` micro-batches accumulate their mean loss, and scale its gradients for a mean. */
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;
@@ -61,7 +60,7 @@ export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   });
   const accumulator = { name: 'the loss', kind: 'accumulated', shape: [], layer: graph.layerCount } as const;
   variables.push({ ...accumulator, index: variables.length, value: previousLoss, localGradient: loss });
-  return withGradientAccumulation(editor.finish({ feeds, variables, loss }));
+  return editor.finish({ feeds, variables, loss });
 }
 
 /** Gives the feeds of a planned step the shapes of the whole batch, which is what the data loader supplies. */

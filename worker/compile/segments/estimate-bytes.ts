@@ -83,7 +83,9 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
 }
 
 function isFused(call: Call): boolean {
-  return isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad|Slice|Concat|Identity)$/.test(call.kernel);
+  return (
+    isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad|Slice|Concat|Identity|(Update)?Row)$/.test(call.kernel)
+  );
 }
 
 function peakOf(buffers: readonly Buffer[], end: number): number {

@@ -1,8 +1,7 @@
-import { reduceScatterBucket, shardBytes, shardElements } from '../../communication/schedule/sharding.ts';
 import type { Bucket } from '../../communication/types.ts';
 import { elementBytes } from '../../engine/computation.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import type { ValueId, Variable } from '../../graph/graph.ts';
+import type { Resident, ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 import type { StepValues } from './step-values.ts';
@@ -11,7 +10,7 @@ import type { StepValues } from './step-values.ts';
 export interface GradientBuffer {
   value: ValueId;
   segment: number;
-  /** In elements, or in columns if the optimizer is sharded. */
+  /** In elements. */
   members: readonly { variable: Variable; offset: number; length: number }[];
   /** Consecutive ranges of the buffer, each starting at element `first`. */
   buckets: readonly { bucket: Bucket; first: number }[];
@@ -21,14 +20,21 @@ export interface GradientBufferOptions {
   gradientType: 'f32' | 'bf16';
   /** A multiple of 64. */
   maxBucketBytes: number;
-  /** Above 1, the optimizer is sharded, and buffers have the layout of communication/schedule/sharding.ts. */
-  shards?: number;
 }
 
-/** Applies the previous step's reduced gradients. It has segments of its own, so that a drain can run it alone. */
-export interface DeferredUpdate {
-  variables: readonly ValueId[];
-  actions: readonly Action[];
+/** How the ranks of a step combine their gradients, and how the results reach the weights. */
+export interface GradientExchange {
+  readonly buckets: readonly Bucket[];
+  readonly residents: readonly Resident[];
+  /** The residents that hold the results. */
+  readonly reducedGradients: readonly ValueId[];
+  /** Makes the segments hand over their gradients. Returns the actions after each, and the values that those read. */
+  send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
+  /**
+   * The actions before each of the finished segments. The previous step's update has segments of its own, so that a
+   * drain can run it alone.
+   */
+  receive(segments: readonly SegmentBuilder[]): Action[][];
 }
 
 /**
@@ -39,7 +45,7 @@ export function planGradientBuffers(
   step: StepValues,
   variables: readonly Variable[],
   segmentOf: (variable: Variable) => number,
-  { gradientType, maxBucketBytes, shards = 1 }: GradientBufferOptions,
+  { gradientType, maxBucketBytes }: GradientBufferOptions,
 ): GradientBuffer[] {
   const typeOf = ({ kind }: Variable) => (kind === 'trained' ? gradientType : 'f32');
   const ordered = variables.filter(({ kind }) => kind !== 'accumulated').sort((a, b) => segmentOf(b) - segmentOf(a));
@@ -50,16 +56,16 @@ export function planGradientBuffers(
     const layer = Math.min(...ordered.filter((each) => segmentOf(each) <= segment).map((each) => each.layer));
     let total = 0;
     const members = group.map((variable) => {
-      const [offset, length] = [total, shardElements(elementsOf(variable.shape), shards)];
+      const [offset, length] = [total, elementsOf(variable.shape)];
       total += length;
       return { variable, offset, length };
     });
-    const size = shardBytes(maxBucketBytes, shards) / elementBytes[type];
+    const size = maxBucketBytes / elementBytes[type];
     const buckets = Array.from({ length: Math.ceil(total / size) }, (_, at) => {
       const [first, elements] = [at * size, Math.min(size, total - at * size)];
       const parts = partsOf(members, first, first + elements);
       const bucket = { id: id++, layer, elements, parts, ...(type === 'bf16' && { elementBytes: 2 }) };
-      return { first: shards * first, bucket: shards > 1 ? reduceScatterBucket(bucket, shards) : bucket };
+      return { first, bucket };
     });
     const shape = [buckets.reduce((sum, { bucket }) => sum + bucket.elements, 0)];
     return { value: step.add({ shape, type }), segment, members, buckets };
@@ -76,7 +82,10 @@ function partsOf(members: GradientBuffer['members'], start: number, end: number)
 }
 
 /** Starts the collectives of a buffer. */
-export function submissions({ value, buckets }: GradientBuffer, isDeferred = false): Action[] {
+export function submissions(
+  { value, buckets }: Pick<GradientBuffer, 'value' | 'buckets'>,
+  isDeferred = false,
+): Action[] {
   return buckets.flatMap(({ bucket: { id, elements }, first }): Action[] => [
     { kind: 'markReady', value, first, bucket: id, offset: 0, length: elements, ...(isDeferred && { isDeferred }) },
     { kind: 'submit', bucket: id, ...(isDeferred && { isDeferred }) },
@@ -84,9 +93,12 @@ export function submissions({ value, buckets }: GradientBuffer, isDeferred = fal
 }
 
 /** Makes the results of a buffer's collectives visible to later segments. */
-export function waits({ value, buckets }: GradientBuffer): Action[] {
-  const ids = buckets.map(({ bucket }) => bucket.id);
-  return [...ids.map((bucket): Action => ({ kind: 'await', bucket })), { kind: 'copyBack', value, buckets: ids }];
+export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'buckets'>, isCurrent = false): Action[] {
+  const [ids, when] = [buckets.map(({ bucket }) => bucket.id), isCurrent ? { isCurrent } : {}];
+  return [
+    ...ids.map((bucket): Action => ({ kind: 'await', bucket, ...when })),
+    { kind: 'copyBack', value, buckets: ids, ...when },
+  ];
 }
 
 export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {

@@ -18,20 +18,24 @@ const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
  *
  * - The model's contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's
  *   autocast, this includes the residual stream.
- * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them.
+ * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. So are the
+ *   `gathered` copies of sharded weights.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - So is everything between the model's last contraction and its gradient, which covers any loss.
  */
-export function assignElementTypes(graph: Graph, precision: EngineSettings['precision']): ElementType[] {
+export function assignElementTypes(
+  graph: Graph,
+  precision: EngineSettings['precision'],
+  gathered: Iterable<ValueId>,
+): ElementType[] {
   const types = graph.values.map(({ dtype }) => elementTypes[dtype]);
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
   for (const { value, weight } of graph.constants) {
-    const { shape, dtype } = graph.values[value] as Value;
-    if (weight !== undefined && dtype === 'float32' && shape.filter((size) => size > 1).length > 1)
-      types[value] = 'bf16';
+    if (weight !== undefined && isMatrix(graph.values[value]!)) types[value] = 'bf16';
   }
+  for (const value of gathered) types[value] = 'bf16';
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {
@@ -49,6 +53,11 @@ export function assignElementTypes(graph: Graph, precision: EngineSettings['prec
     for (const id of outputs) if (types[id] === 'f32') types[id] = 'bf16';
   }
   return types;
+}
+
+/** Includes filters and embeddings. */
+export function isMatrix({ shape, dtype }: Value): boolean {
+  return dtype === 'float32' && shape.filter((size) => size > 1).length > 1;
 }
 
 /**

@@ -21,6 +21,8 @@ export interface OutlineOptions {
   forwardSegments?: number | undefined;
   /** See {@link selectRecomputed}. */
   recomputation?: number | undefined;
+  /** The names of the weights of which a rank keeps only its shard. */
+  shardedWeights?: ReadonlySet<string> | undefined;
 }
 
 /** The budget search outlines one graph many times. */
@@ -41,6 +43,8 @@ export class Outliner {
   readonly source: Graph;
   readonly step: StepValues;
   readonly middle: number;
+  /** The whole tensor of each sharded weight that the graph has, by name. */
+  readonly sharded: ReadonlyMap<string, ValueId>;
   readonly timing: () => Timing;
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
@@ -48,13 +52,16 @@ export class Outliner {
   readonly #firstSegment = new Map<ValueId, number>();
   readonly #nodes: Node[] = [];
 
-  constructor(captured: Graph, { precision, recycling, forwardSegments, recomputation = 0 }: OutlineOptions) {
+  constructor(captured: Graph, options: OutlineOptions) {
+    const { precision, recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
     const graph = rewrite(captured);
     this.source = graph;
     const parts = partition(this.source, forwardSegments);
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;
-    const types = assignElementTypes(graph, precision);
+    const weights = [...graph.variables, ...graph.constants.map(({ weight = '', value }) => ({ name: weight, value }))];
+    this.sharded = new Map(weights.flatMap(({ name, value }) => (shardedWeights?.has(name) ? [[name, value]] : [])));
+    const types = assignElementTypes(graph, precision, this.sharded.values());
     const costs = compiledCosts(graph, types, precision);
     const inlined = recomputedNodes(graph, recycling);
     const selected = selectRecomputed(
@@ -86,6 +93,11 @@ export class Outliner {
   gradientSegment({ value, localGradient }: Variable): number {
     const firstUse = this.#firstSegment.get(value) ?? this.middle;
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
+  }
+
+  /** The layer to which timelines attribute the first use of a weight. */
+  layerOf(weight: ValueId): number {
+    return this.#firstLayer(this.#firstSegment.get(weight) ?? this.middle);
   }
 
   /** Makes `segment` return a float32 copy of `id` as `output`, for the host to read. */

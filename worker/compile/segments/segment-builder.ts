@@ -7,6 +7,10 @@ import type { StepValues } from './step-values.ts';
 /** Index into the values of one computation. */
 export type LocalId = number;
 
+export function fill(segment: SegmentBuilder, shape: readonly number[], value: number): LocalId {
+  return segment.call('Fill', {}, { shape, type: 'f32' }, { shape, value, dtype: 'float32' });
+}
+
 /**
  * Builds the computation of one segment. Local values are numbered by first use, so that repeated blocks of a model
  * give equal computations.

@@ -1,13 +1,13 @@
 import type { Bucket } from '../../communication/types.ts';
-import { slotNamesOf } from '../../engine/updates.ts';
 import type { Graph, Resident, ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import type { StepVariants } from '../../memory/plan.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
+import { firstUse, repeatGathers, scheduleGathers, type WeightGathers } from './all-gathers.ts';
 import {
-  type DeferredUpdate,
   type GradientBuffer,
   type GradientBufferOptions,
+  type GradientExchange,
   packGradients,
   planGradientBuffers,
   submissions,
@@ -15,9 +15,9 @@ import {
   waits,
 } from './gradient-buffers.ts';
 import { type OutlineOptions, Outliner } from './outline.ts';
-import { SegmentBuilder } from './segment-builder.ts';
-import { ShardedUpdates } from './sharded-updates.ts';
-import { fill, WeightUpdates } from './weight-updates.ts';
+import { fill, SegmentBuilder } from './segment-builder.ts';
+import { ShardedStep, type ShardingOptions } from './sharded-step.ts';
+import { WeightUpdates } from './weight-updates.ts';
 
 /*
  * Plans a step for an engine that compiles (ADR 22). The result is again a graph, whose nodes are whole segments.
@@ -26,13 +26,15 @@ import { fill, WeightUpdates } from './weight-updates.ts';
  * 2. recompute.ts decides what is saved between segments, and mixed-precision.ts in which type.
  * 3. On a single rank, each weight is updated in the last segment that uses it.
  * 4. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step awaits and
- *    applies them just before the first segment that uses those weights.
+ *    applies them just before the first segment that uses those weights. See sharded-step.ts for sharded state.
  */
 
 export interface SegmentOptions extends OutlineOptions {
   optimizer: OptimizerOptions;
   /** Undefined for a single rank. */
   allReduce: (GradientBufferOptions & { worldSize: number }) | undefined;
+  /** Replaces the all-reduce. */
+  sharding?: ShardingOptions | undefined;
   /** The host decides whether to run the updates, from the result of `finiteCheck`. Requires `allReduce`. */
   skipsNonFinite?: boolean;
 }
@@ -41,11 +43,28 @@ export interface SegmentedStep extends StepVariants {
   graph: Graph;
   buckets: readonly Bucket[];
   timing: Outliner['timing'];
+  /** Set if weights are sharded. */
+  gathers: WeightGathers | undefined;
 }
 
-/** Segments a graph without gradients, such as that of validation. */
-export function segmentInference(captured: Graph, options: OutlineOptions): SegmentedStep {
-  const outliner = new Outliner(captured, options);
+export interface SegmentedInference {
+  graph: Graph;
+  actions: readonly Action[];
+  /** With sharded weights: only the all-gathers, for a rank that has no batch while others do. */
+  idle?: readonly Action[];
+  /** The training graph's value for each shard and buffer. */
+  borrowed?: ReadonlyMap<ValueId, ValueId>;
+}
+
+/** Segments a graph without gradients, such as that of validation. `training` is set if weights are sharded. */
+export function segmentInference(
+  captured: Graph,
+  options: OutlineOptions,
+  training?: WeightGathers,
+): SegmentedInference {
+  const names = training?.buffers.flatMap(({ members }) => members.map(({ member }) => member.name));
+  const sharded = training && { forwardSegments: training.forwardSegments, shardedWeights: new Set(names) };
+  const outliner = new Outliner(captured, { ...options, ...sharded });
   const { step, middle, source } = outliner;
   const segments = outliner.segments(middle);
   const outputs = source.outputs.map((id) => {
@@ -54,94 +73,114 @@ export function segmentInference(captured: Graph, options: OutlineOptions): Segm
     return output;
   });
   const { uploads, runs } = outliner.link(segments, outputs);
-  const actions = [...uploads, ...runs, ...outputs.map((value): Action => ({ kind: 'read', value }))];
-  return { graph: { ...outliner.graph(), outputs }, buckets: [], actions, timing: outliner.timing };
+  const reads = outputs.map((value): Action => ({ kind: 'read', value }));
+  if (training === undefined)
+    return { graph: { ...outliner.graph(), outputs }, actions: [...uploads, ...runs, ...reads] };
+
+  // All ranks run the same all-gathers, whichever segments their batch sizes give.
+  const { gathers, borrowed } = repeatGathers(outliner, segments, training);
+  const before = scheduleGathers(gathers, training.prefetch, middle);
+  const waitsOnly = gathers.map((each) => ({ ...each, finish: each.finish.filter(({ kind }) => kind === 'await') }));
+  const [{ variables, constants, ...graph }, gathered] = [outliner.graph(), new Set(outliner.sharded.values())];
+  const isResident = ({ value }: { value: ValueId }) => !gathered.has(value);
+  return {
+    graph: { ...graph, outputs, variables: variables.filter(isResident), constants: constants.filter(isResident) },
+    actions: [...uploads, ...runs.flatMap((run, at) => [...before[at]!, run]), ...reads],
+    idle: scheduleGathers(waitsOnly, training.prefetch, 0).flat(),
+    borrowed,
+  };
 }
 
 /** Segments a training step, including its weight updates. Deterministic, so all ranks get the same plan. */
 export function segmentTraining(captured: Graph, options: SegmentOptions): SegmentedStep {
-  const { optimizer, allReduce, skipsNonFinite = false } = options;
+  const { optimizer, allReduce, sharding, skipsNonFinite = false } = options;
   const outliner = new Outliner(captured, options);
   const { step, source } = outliner;
-  const shards = allReduce?.shards ?? 1;
-  const updates = new WeightUpdates(step, source.variables, optimizer, shards);
-  const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
-  const buffers = allReduce ? planGradientBuffers(step, source.variables, segmentOf, allReduce) : [];
-  const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? 'all' : segment));
-  const sharded = shards > 1 ? new ShardedUpdates(outliner, updates, buffers) : undefined;
-  const deferred =
-    sharded?.deferred() ??
-    [...groups.values()].map((group) => deferredUpdate(outliner, updates, group, allReduce?.worldSize ?? 1));
+  const updates = new WeightUpdates(step, source.variables, optimizer, sharding?.shards ?? 1);
+  const sharded = sharding && new ShardedStep(outliner, updates, sharding);
+  const exchange = sharded ?? allReduceGradients(outliner, updates, allReduce);
   const loss = step.add({ shape: [], type: 'f32' });
 
-  const parts = { outliner, updates, buffers, sharded, deferred, loss, skipsNonFinite };
+  const parts = { outliner, updates, exchange, loss, skipsNonFinite };
   const actions = stepActions(parts, false);
-  const accumulating = source.variables.some(({ kind }) => kind === 'accumulated')
-    ? stepActions(parts, true)
-    : undefined;
-  const finiteCheck = skipsNonFinite ? checkBuffers(outliner, buffers) : undefined;
-  const slotGathers = sharded && slotNamesOf(optimizer).map((_, slot) => sharded.gatherSlot(slot));
-  const residents: Resident[] = [
-    { kind: 'loss', value: loss },
-    ...updates.residents,
-    ...(sharded?.residents ?? []),
-    ...buffers.map(({ value }): Resident => ({ kind: 'gradients', value })),
-  ];
+  const accumulates = sharding?.accumulatesShards || source.variables.some(({ kind }) => kind === 'accumulated');
+  const accumulating = accumulates ? stepActions(parts, true) : undefined;
+  const finiteCheck = skipsNonFinite ? checkFinite(outliner, exchange.reducedGradients) : undefined;
+  const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...exchange.residents];
+  const graph = { ...outliner.graph(), loss, residents };
   return {
-    graph: { ...outliner.graph(), loss, residents },
-    buckets: sharded?.buckets ?? buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),
+    graph: sharded?.withShards(graph) ?? graph,
+    buckets: exchange.buckets,
     actions,
     accumulating,
     finiteCheck,
-    slotGathers,
     timing: outliner.timing,
+    gathers: sharded?.weightGathers(options.forwardSegments),
   };
 }
 
 interface StepParts {
   outliner: Outliner;
   updates: WeightUpdates;
-  buffers: readonly GradientBuffer[];
-  sharded: ShardedUpdates | undefined;
-  deferred: readonly DeferredUpdate[];
+  exchange: GradientExchange;
   loss: ValueId;
   skipsNonFinite: boolean;
 }
 
-/** A step that `accumulates` neither applies nor all-reduces its gradients. */
-function stepActions(
-  { outliner, updates, buffers, sharded, deferred, loss, skipsNonFinite }: StepParts,
-  accumulates: boolean,
-): Action[] {
+/** A step that `accumulates` does not apply its gradients. */
+function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: StepParts, accumulates: boolean): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
   const withLoss = segments[middle] as SegmentBuilder;
   withLoss.assign(loss, withLoss.use(source.loss as ValueId));
   if (!skipsNonFinite) updates.checkLoss(withLoss, source.loss as ValueId);
 
-  const reduced = accumulates ? [] : buffers;
-  for (const buffer of reduced)
-    (sharded ?? { packGradients }).packGradients(segments[buffer.segment] as SegmentBuilder, buffer);
+  const { after, outputs } = exchange.send(segments, accumulates);
+  const isDeferred = exchange.reducedGradients.length > 0;
   const local = source.variables.filter(({ kind }) =>
-    accumulates ? kind !== 'trained' : kind === 'accumulated' || buffers.length === 0,
+    accumulates ? kind !== 'trained' : kind === 'accumulated' || !isDeferred,
   );
   applyLocally({ outliner, updates }, segments, local, accumulates);
 
-  const { uploads, runs } = outliner.link(segments, []);
-  const firstUse = ({ variables }: DeferredUpdate) =>
-    segments.findIndex(({ parameters }, at) => at === middle || variables.some((id) => parameters.has(id)));
-  const due = Map.groupBy(deferred, firstUse);
+  const { uploads, runs } = outliner.link(segments, outputs);
+  const before = exchange.receive(segments);
   return [
-    { kind: 'optimizerScalars', value: updates.scalars, isDeferred: buffers.length > 0 },
+    { kind: 'optimizerScalars', value: updates.scalars, isDeferred },
     ...uploads,
-    ...runs.flatMap((run, at) => [
-      ...(due.get(at) ?? []).flatMap(({ actions }) => actions),
-      run,
-      ...reduced.filter(({ segment }) => segment === at).flatMap((buffer) => submissions(buffer)),
-    ]),
+    ...runs.flatMap((run, at) => [...before[at]!, run, ...after[at]!]),
     { kind: 'read', value: loss },
     ...(updates.squaredNorm === undefined ? [] : [{ kind: 'read', value: updates.squaredNorm } as const]),
   ];
+}
+
+/** Exchanges nothing without `options`. */
+function allReduceGradients(
+  outliner: Outliner,
+  updates: WeightUpdates,
+  options: SegmentOptions['allReduce'],
+): GradientExchange {
+  const { step, source, middle } = outliner;
+  const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
+  const buffers = options ? planGradientBuffers(step, source.variables, segmentOf, options) : [];
+  const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? 'all' : segment));
+  const deferred = [...groups.values()].map((group) => deferredUpdate(outliner, updates, group, options!.worldSize));
+  return {
+    buckets: buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),
+    residents: buffers.map(({ value }) => ({ kind: 'gradients', value })),
+    reducedGradients: buffers.map(({ value }) => value),
+    send(segments, accumulates) {
+      const after = segments.map((): Action[] => []);
+      for (const buffer of accumulates ? [] : buffers) {
+        packGradients(segments[buffer.segment]!, buffer);
+        after[buffer.segment]!.push(...submissions(buffer));
+      }
+      return { after, outputs: [] };
+    },
+    receive(segments) {
+      const due = Map.groupBy(deferred, ({ variables }) => Math.min(middle, firstUse(segments, variables)));
+      return segments.map((_, at) => (due.get(at) ?? []).flatMap(({ actions }) => actions));
+    },
+  };
 }
 
 /** Updates each variable in the last segment that uses it. */
@@ -174,19 +213,19 @@ function deferredUpdate(
   updates: WeightUpdates,
   buffers: readonly GradientBuffer[],
   worldSize: number,
-): DeferredUpdate {
+): { variables: ValueId[]; actions: Action[] } {
   const segment = new SegmentBuilder(outliner.step);
   const gradients = buffers.flatMap((buffer) => unpackGradients(segment, buffer));
   updates.apply(segment, gradients, worldSize);
   const layer = Math.min(...gradients.map(([variable]) => variable.layer));
-  const actions = [...buffers.flatMap(waits), outliner.addNode(segment, { role: 'update', layer })];
+  const actions = [...buffers.flatMap((buffer) => waits(buffer)), outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
 }
 
-function checkBuffers(outliner: Outliner, buffers: readonly GradientBuffer[]): Action[] {
+function checkFinite(outliner: Outliner, gradients: readonly ValueId[]): Action[] {
   const segment = new SegmentBuilder(outliner.step);
   const flag = { shape: [], type: 'i1' } as const;
-  const flags = buffers.map(({ value }) => {
+  const flags = gradients.map((value) => {
     const x = segment.call('IsFinite', { x: segment.use(value) }, { ...outliner.step.typeOf(value), type: 'i1' });
     return segment.call('All', { x }, flag, { axis: [0] });
   });

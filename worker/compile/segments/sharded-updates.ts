@@ -1,149 +1,143 @@
-import { type Sharding, shardBuckets, shardingOf } from '../../communication/schedule/sharding.ts';
 import type { Bucket } from '../../communication/types.ts';
-import type { Resident, ValueId, Variable } from '../../graph/graph.ts';
+import type { ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
-import { type DeferredUpdate, type GradientBuffer, submissions, waits } from './gradient-buffers.ts';
+import { type AllGather, collectiveOf } from './all-gathers.ts';
+import { submissions, waits } from './gradient-buffers.ts';
 import type { Outliner } from './outline.ts';
-import { type LocalId, SegmentBuilder } from './segment-builder.ts';
-import { ShardLayout } from './shard-layout.ts';
-import { fill, type WeightUpdates } from './weight-updates.ts';
+import { fill, type LocalId, SegmentBuilder } from './segment-builder.ts';
+import { ShardCopies, type ShardedBuffer } from './sharded-buffer.ts';
+import type { WeightUpdates } from './weight-updates.ts';
 
 const scalar = { shape: [], type: 'f32' } as const;
 
-/** The segments of a sharded optimizer step (ADR 30). Their order is that of memory/sharded-actions.ts. */
+/** A vector that all ranks sum. */
+export interface NormBuffer {
+  value: ValueId;
+  bucket: Bucket;
+}
+
+/** What a rank keeps of the variables, by their index. */
+export interface Shards {
+  count: number;
+  /** The number of ranks that hold each shard. */
+  replicas: number;
+  index: ValueId;
+  gradients: ReadonlyMap<number, ValueId>;
+  /** Lacks the variables that every rank holds whole. */
+  weights: ReadonlyMap<number, ValueId>;
+  /** The gradient shards sum several reduce-scatters, so an update resets them. */
+  accumulates: boolean;
+}
+
+/** The segments of an optimizer step on shards (ADR 35). */
 export class ShardedUpdates {
-  readonly buckets: readonly Bucket[];
-  readonly residents: Resident[];
   readonly #outliner: Outliner;
   readonly #updates: WeightUpdates;
-  readonly #buffers: readonly GradientBuffer[];
-  readonly #sharding: Sharding;
-  readonly #shardIndex: ValueId;
-  /** Holds the squared gradient norms, by variable index. */
-  readonly #norms: GradientBuffer | undefined;
+  readonly #shards: Shards;
+  /** Squared norms by variable index: of each gradient, and for LAMB of each variable and its update. */
+  readonly #gradientNorms: NormBuffer | undefined;
+  readonly #lambNorms: NormBuffer | undefined;
 
-  constructor(outliner: Outliner, updates: WeightUpdates, buffers: readonly GradientBuffer[]) {
-    const { step, source } = outliner;
-    const reduceScatters = buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket));
+  constructor(outliner: Outliner, updates: WeightUpdates, shards: Shards, addNorms: (elements: number) => NormBuffer) {
+    const { length } = outliner.source.variables;
     this.#outliner = outliner;
     this.#updates = updates;
-    this.#buffers = buffers;
-    this.buckets = shardBuckets(reduceScatters, updates.needsNorms ? source.variables.length : 0);
-    this.#sharding = shardingOf(this.buckets) as Sharding;
-    this.#shardIndex = step.add({ shape: [], type: 'i32' }, 'int32');
-    this.residents = [{ kind: 'shardIndex', value: this.#shardIndex }];
-    const bucket = this.buckets[this.#sharding.norms ?? -1];
-    if (bucket === undefined) return;
-    const value = step.add({ shape: [bucket.elements], type: 'f32' });
-    this.#norms = { value, segment: 0, members: [], buckets: [{ bucket, first: 0 }] };
-    this.residents.push({ kind: 'gradients', value });
+    this.#shards = shards;
+    this.#gradientNorms = updates.needsNorms ? addNorms(length) : undefined;
+    this.#lambNorms = updates.isLamb ? addNorms(2 * length) : undefined;
   }
 
-  packGradients(segment: SegmentBuilder, buffer: GradientBuffer): void {
-    this.#layout(buffer, segment).write(({ localGradient }) => segment.use(localGradient));
+  /** Must precede all updates. */
+  reduceNorms(): Action[] {
+    return [
+      ...this.#allReduce(this.#gradientNorms, ({ segment }, { index }) => {
+        const tensors = [segment.use(this.#shards.gradients.get(index)!)];
+        return segment.call('SquaredNorm', { tensors }, { ...scalar, shape: [1] });
+      }),
+      ...this.#allReduce(this.#lambNorms, (copies, variable) =>
+        this.#updates.lambNorms(copies.segment, variable, this.#operands(copies, variable)),
+      ),
+    ];
   }
 
-  /** The update of all shards, followed by the end of each buffer's all-gather. */
-  deferred(): DeferredUpdate[] {
-    const valuesOf = ({ members }: GradientBuffer) => members.map(({ variable }) => variable.value);
-    const clipping = this.#norms === undefined ? [] : this.#reduceNorms(this.#norms);
-    const updates = this.#buffers.flatMap((buffer) => [
-      ...(this.#norms === undefined ? waits(buffer) : []),
-      this.#updateShards(buffer),
-      ...submissions(this.#allGather(buffer), true),
-    ]);
-    const gathers = this.#buffers.map((buffer) => {
-      const layout = this.#layout(buffer);
-      for (const { variable } of buffer.members)
-        this.#updates.applyGathered(layout.segment, variable, layout.read(variable));
-      return {
-        variables: valuesOf(buffer),
-        actions: [...waits(this.#allGather(buffer)), this.#run(layout.segment, buffer)],
-      };
-    });
-    return [{ variables: this.#buffers.flatMap(valuesOf), actions: [...clipping, ...updates] }, ...gathers];
-  }
-
-  /** All-gathers one optimizer slot, and reads it for each trainable variable in the order of the buckets. */
-  gatherSlot(slot: number): Action[] {
-    const { step } = this.#outliner;
-    const buffers = this.#buffers.filter((buffer) => trainedOf(buffer).length > 0);
-    const sends = buffers.flatMap((buffer) => {
-      const layout = this.#layout(buffer);
-      layout.writeShards((variable) => {
-        const shard = this.#updates.slotsOf(variable)[slot];
-        return shard === undefined ? fill(layout.segment, [layout.columnsOf(variable)], 0) : layout.segment.use(shard);
-      });
-      return [this.#run(layout.segment, buffer), ...submissions(this.#allGather(buffer))];
-    });
-    const reads = buffers.flatMap((buffer) => {
-      const layout = this.#layout(buffer);
-      for (const variable of trainedOf(buffer))
-        layout.segment.saved.set(step.add({ shape: variable.shape, type: 'f32' }), layout.read(variable));
-      return [
-        ...waits(this.#allGather(buffer)),
-        this.#run(layout.segment, buffer),
-        ...layout.segment.saved.keys().map((value): Action => ({ kind: 'read', value })),
-      ];
-    });
-    return [...sends, ...reads];
-  }
-
-  #reduceNorms(norms: GradientBuffer): Action[] {
-    const segment = new SegmentBuilder(this.#outliner.step);
-    const zero = fill(segment, [], 0);
-    const tensors = this.#outliner.source.variables.map(() => zero);
-    for (const buffer of this.#buffers) {
-      const layout = this.#layout(buffer, segment);
-      for (const variable of trainedOf(buffer))
-        tensors[variable.index] = segment.call('SquaredNorm', { tensors: [layout.readShard(variable)] }, scalar);
+  /** Updates variables of which a rank holds only its shard. */
+  updateSharded(variables: readonly Variable[]): Action {
+    const copies = this.#open();
+    for (const variable of variables) {
+      const shard = { ...variable, value: this.#shards.weights.get(variable.index)! };
+      this.#updates.assign(copies.segment, shard, this.#optimize(copies, variable), 1);
     }
-    segment.assign(norms.value, segment.call('Pack', { tensors }, { ...scalar, shape: [tensors.length] }, { axis: 0 }));
-    return [...this.#buffers.flatMap(waits), this.#run(segment, norms), ...submissions(norms, true), ...waits(norms)];
+    return this.#run(copies, variables[0]!);
   }
 
-  #updateShards(buffer: GradientBuffer): Action {
-    const layout = this.#layout(buffer);
-    const { segment } = layout;
-    layout.writeShards((variable) => {
-      const gradient = layout.readShard(variable);
-      if (variable.kind !== 'trained') return gradient;
-      const weights = layout.shardOf(segment.use(variable.value));
-      return this.#updates.optimize(segment, variable, {
-        weights,
-        gradient,
-        squaredNorm: this.#normOf(segment, variable),
-      });
-    });
-    return this.#run(segment, buffer);
+  /** Updates this rank's part of variables that every rank holds whole, and all-gathers the results. */
+  updateReplicated(buffer: ShardedBuffer<Variable>): Omit<AllGather, 'neededBy'> {
+    const [update, copyOut] = [this.#open(), this.#open()];
+    const { gradients, count, replicas } = this.#shards;
+    update.writeShards(buffer, (variable) =>
+      variable.kind === 'trained'
+        ? this.#optimize(update, variable)
+        : update.segment.use(gradients.get(variable.index)!),
+    );
+    for (const [variable, tensor] of copyOut.read(buffer))
+      this.#updates.assign(copyOut.segment, variable, tensor, count * replicas);
+    return {
+      start: [this.#run(update, buffer.bucket), ...submissions(collectiveOf(buffer), true)],
+      finish: [...waits(collectiveOf(buffer)), this.#run(copyOut, buffer.bucket)],
+    };
   }
 
-  #normOf(segment: SegmentBuilder, { index }: Variable): LocalId | undefined {
-    if (this.#norms === undefined) return undefined;
-    const x = segment.use(this.#norms.value);
-    return this.#updates.needsGlobalNorm
-      ? segment.call('Sum', { x }, scalar, { axis: [0] })
-      : segment.call('Slice', { x }, scalar, { begin: [index], size: [1] });
+  /** Sums a short vector per trainable variable over all shards. */
+  #allReduce(buffer: NormBuffer | undefined, normsOf: (copies: ShardCopies, variable: Variable) => LocalId): Action[] {
+    if (buffer === undefined) return [];
+    const copies = this.#open();
+    const [{ segment }, { variables }] = [copies, this.#outliner.source];
+    const zeros = fill(segment, [buffer.bucket.elements / variables.length], 0);
+    const tensors = variables.map((variable) => (variable.kind === 'trained' ? normsOf(copies, variable) : zeros));
+    const type = this.#outliner.step.typeOf(buffer.value);
+    const a = segment.call('Concat', { tensors }, type, { axis: 0 });
+    segment.assign(
+      buffer.value,
+      segment.call('Multiply', { a, b: fill(segment, [], 1 / this.#shards.replicas) }, type),
+    );
+    return [
+      this.#run(copies, buffer.bucket),
+      ...submissions(collectiveOf(buffer), true),
+      ...waits(collectiveOf(buffer)),
+    ];
   }
 
-  /** The same buffer with the buckets of its all-gather. */
-  #allGather(buffer: GradientBuffer): GradientBuffer {
-    const buckets = buffer.buckets.map(({ bucket, first }) => {
-      return { bucket: this.buckets[this.#sharding.allGatherOf(bucket.id)] as Bucket, first };
-    });
-    return { ...buffer, buckets };
+  #optimize(copies: ShardCopies, variable: Variable): LocalId {
+    const { segment } = copies;
+    const operands = this.#operands(copies, variable);
+    const gradient = this.#shards.gradients.get(variable.index)!;
+    if (this.#shards.accumulates) segment.assign(gradient, fill(segment, segment.typeOf(operands.gradient).shape, 0));
+    const lambNorms = this.#lambNorms && sliceOf(segment, this.#lambNorms, 2 * variable.index, [2]);
+    return this.#updates.optimize(segment, variable, { ...operands, lambNorms });
   }
 
-  #layout(buffer: GradientBuffer, segment = new SegmentBuilder(this.#outliner.step)): ShardLayout {
-    return new ShardLayout(segment, buffer, this.#sharding.shards, this.#shardIndex);
+  #operands(copies: ShardCopies, { index, value }: Variable) {
+    const { segment } = copies;
+    const [shard, norms] = [this.#shards.weights.get(index), this.#gradientNorms];
+    const weights = shard === undefined ? copies.shardOf(segment.use(value)) : segment.use(shard);
+    const squaredNorm =
+      norms &&
+      (this.#updates.needsGlobalNorm
+        ? segment.call('Sum', { x: segment.use(norms.value) }, scalar, { axis: [0] })
+        : sliceOf(segment, norms, index, []));
+    return { weights, gradient: segment.use(this.#shards.gradients.get(index)!), squaredNorm };
   }
 
-  #run(segment: SegmentBuilder, { buckets }: GradientBuffer): Action {
-    const place = { role: 'update', layer: buckets[0]?.bucket.layer ?? 1 } as const;
-    return this.#outliner.addNode(segment, place, [...segment.saved.keys()]);
+  #open(): ShardCopies {
+    return new ShardCopies(new SegmentBuilder(this.#outliner.step), this.#shards.count, this.#shards.index);
+  }
+
+  #run({ segment }: ShardCopies, { layer }: { layer: number }): Action {
+    return this.#outliner.addNode(segment, { role: 'update', layer }, [...segment.saved.keys()]);
   }
 }
 
-function trainedOf({ members }: GradientBuffer): Variable[] {
-  return members.map(({ variable }) => variable).filter(({ kind }) => kind === 'trained');
+function sliceOf(segment: SegmentBuilder, { value }: NormBuffer, first: number, shape: readonly number[]): LocalId {
+  const range = { begin: [first], size: [shape[0] ?? 1] };
+  return segment.call('Slice', { x: segment.use(value) }, { shape, type: 'f32' }, range);
 }

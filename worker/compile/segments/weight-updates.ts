@@ -6,11 +6,21 @@ import { slotNamesOf } from '../../engine/updates.ts';
 import type { Graph, Resident, Value, ValueId, Variable } from '../../graph/graph.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { clipsByNorm, mayDecay, optimizerOps } from '../optimizer/optimizer-steps.ts';
-import type { LocalId, SegmentBuilder } from './segment-builder.ts';
+import { fill, type LocalId, type SegmentBuilder } from './segment-builder.ts';
 import type { StepValues } from './step-values.ts';
 
 const scalar: TensorType = { shape: [], type: 'f32' };
 const flag: TensorType = { shape: [], type: 'i1' };
+
+/** The inputs of an optimizer step, for a variable or for a shard of it. */
+interface Operands {
+  weights: LocalId;
+  gradient: LocalId;
+  /** The norm to clip by. Defaults to that of `gradient`. */
+  squaredNorm: LocalId | undefined;
+  /** For a shard: the squared norms of the whole variable and of its update, which give LAMB's trust ratio. */
+  lambNorms?: LocalId | undefined;
+}
 
 /**
  * Adds optimizer steps, weight constraints and assignments to segments.
@@ -28,13 +38,13 @@ export class WeightUpdates {
   readonly needsNorms: boolean;
   /** Keeps the global norm for the metrics. */
   readonly squaredNorm: ValueId | undefined;
-  readonly #shards: number;
+  readonly isLamb: boolean;
   readonly #optimizer: OptimizerOptions;
   readonly #lossIsFinite: ValueId;
   readonly #slots = new Map<number, ValueId[]>();
 
   constructor(step: StepValues, variables: readonly Variable[], optimizer: OptimizerOptions, shards: number) {
-    this.#shards = shards;
+    this.isLamb = optimizer.kind === 'lamb';
     this.needsNorms = clipsByNorm(optimizer);
     this.#optimizer = optimizer;
     this.needsGlobalNorm = 'globalNorm' in (optimizer.clip ?? {});
@@ -67,7 +77,7 @@ export class WeightUpdates {
     const globalNorm = needsNorm ? segment.call('SquaredNorm', { tensors }, scalar) : undefined;
     for (const [variable, gradient] of gradients) {
       const operands = { weights: segment.use(variable.value), gradient, squaredNorm: globalNorm };
-      this.#assign(
+      this.assign(
         segment,
         variable,
         variable.kind === 'trained' ? this.optimize(segment, variable, operands) : gradient,
@@ -76,50 +86,34 @@ export class WeightUpdates {
     }
   }
 
-  /** Completes a sharded update from the all-gathered results of {@link optimize}, or from a moving average's sum. */
-  applyGathered(segment: SegmentBuilder, variable: Variable, gathered: LocalId): void {
-    const step = this.#stepOf(variable);
-    if (variable.kind !== 'trained' || step.kind !== 'lamb')
-      return this.#assign(segment, variable, gathered, this.#shards);
-    const inputs = { variable: segment.use(variable.value), direction: gathered, scalars: segment.use(this.scalars) };
-    this.#assign(
-      segment,
-      variable,
-      segment.call('ApplyLamb', inputs, segment.typeOf(gathered), { step }),
-      this.#shards,
-    );
+  /** Updates the slots and returns the new `weights`. */
+  optimize(segment: SegmentBuilder, variable: Variable, operands: Operands): LocalId {
+    const call = this.#optimizerCall(segment, variable, operands);
+    if (this.squaredNorm !== undefined) segment.assign(this.squaredNorm, operands.squaredNorm!);
+    const types = [operands.weights, ...call.inputs.slots].map((local) => segment.typeOf(local));
+    const [updated, ...newSlots] = segment.callAll(call, types);
+    this.#slots.get(variable.index)!.forEach((id, at) => segment.assign(id, newSlots[at] as LocalId));
+    return updated as LocalId;
   }
 
-  /**
-   * Updates the slots and returns the new `weights`, which are the variable or a shard of it. For a shard, LAMB returns
-   * the Adam direction instead, because its trust ratio needs the whole variable.
-   */
-  optimize(
-    segment: SegmentBuilder,
-    variable: Variable,
-    { weights, gradient, squaredNorm }: { weights: LocalId; gradient: LocalId; squaredNorm: LocalId | undefined },
-  ): LocalId {
-    const step = this.#stepOf(variable);
-    const slots = this.slotsOf(variable);
-    if (this.squaredNorm !== undefined) segment.assign(this.squaredNorm, squaredNorm!);
+  /** A shard's contribution to {@link Operands.lambNorms}. Changes nothing. */
+  lambNorms(segment: SegmentBuilder, variable: Variable, operands: Operands): LocalId {
+    const { kernel, inputs, attrs } = this.#optimizerCall(segment, variable, operands);
+    return segment.call(kernel, inputs, { ...scalar, shape: [2] }, { ...attrs, returnsLambNorms: true });
+  }
+
+  #optimizerCall(segment: SegmentBuilder, variable: Variable, { weights, gradient, squaredNorm, lambNorms }: Operands) {
     const inputs = {
       variable: weights,
-      slots: slots.map((id) => segment.use(id)),
+      slots: this.#slots.get(variable.index)!.map((id) => segment.use(id)),
       gradient,
       scalars: segment.use(this.scalars),
       ...(this.needsNorms && {
         squaredNorm: squaredNorm ?? segment.call('SquaredNorm', { tensors: [gradient] }, scalar),
       }),
+      ...(lambNorms !== undefined && { lambNorms }),
     };
-    const types = [weights, ...inputs.slots].map((local) => segment.typeOf(local));
-    const attrs = { step, isShard: this.#shards > 1 };
-    const [updated, ...newSlots] = segment.callAll({ kernel: 'ApplyOptimizer', inputs, attrs }, types);
-    slots.forEach((id, at) => segment.assign(id, newSlots[at] as LocalId));
-    return updated as LocalId;
-  }
-
-  slotsOf({ index }: Variable): readonly ValueId[] {
-    return this.#slots.get(index) ?? [];
+    return { kernel: 'ApplyOptimizer', inputs, attrs: { step: this.#stepOf(variable) } };
   }
 
   /** The learning rate and the step count come from {@link scalars}. */
@@ -128,7 +122,7 @@ export class WeightUpdates {
   }
 
   /** `result` is the new value of a trainable variable, and otherwise a sum over `ranks` ranks. */
-  #assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
+  assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
     const before = segment.use(value);
     const type = segment.typeOf(before);
     let after = result;
@@ -137,10 +131,6 @@ export class WeightUpdates {
     const operands = { condition: segment.current(this.#lossIsFinite), t: after, e: before };
     segment.assign(value, segment.call('Select', operands, type));
   }
-}
-
-export function fill(segment: SegmentBuilder, shape: readonly number[], value: number): LocalId {
-  return segment.call('Fill', {}, { shape, type: 'f32' }, { shape, value, dtype: 'float32' });
 }
 
 /** Inlines the graph of a weight constraint. */

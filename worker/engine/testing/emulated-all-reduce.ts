@@ -8,7 +8,7 @@ import type { Handle } from '../tensor.ts';
 import { extendEngine } from './test-engines.ts';
 
 /** Overwrites a gradient while its all-reduce is in flight, so that tests detect premature use. */
-const poisonValue = -123.25;
+const poisonValue = -123;
 
 /** A bucket that a rank has started and not joined yet. */
 interface Started {
@@ -34,9 +34,7 @@ export class EmulatedAllReduce {
 
   /** Returns a rank's host all-reduce. */
   onHost(rank: number): AllReduce {
-    const outgoing: Float32Array[] = [];
-    for (const { elements, aliasOf = -1 } of this.buckets)
-      outgoing.push(outgoing[aliasOf] ?? new Float32Array(elements));
+    const outgoing = this.buckets.map(({ elements }) => new Float32Array(elements));
     const rounds = this.buckets.map(() => 0);
     return {
       outgoing: (bucket) => outgoing[bucket] as Float32Array,
@@ -118,9 +116,9 @@ export class EmulatedAllReduce {
 
   /** A reduce-scatter poisons the shards of other ranks. */
   #resultOf(bucket: number, round: number, rank: number): Float32Array {
-    const { phase, elements } = this.buckets[bucket] as Bucket;
+    const { phase, elements, shards = this.#worldSize } = this.buckets[bucket] as Bucket;
     const inputs = this.#gradients.get(`${bucket} ${round}`);
-    const ownerOf = (at: number) => Math.floor((at * this.#worldSize) / elements);
+    const ownerOf = (at: number) => rank - (rank % shards) + Math.floor((at * shards) / elements);
     return this.#sumOf(bucket, round).map((sum, at) => {
       if (phase === 'all-gather') return inputs?.[ownerOf(at)]?.[at] as number;
       return phase === undefined || ownerOf(at) === rank ? sum : poisonValue;

@@ -1,10 +1,12 @@
 import { ByteMeter } from '../byte-meter.ts';
 import { type Compiler, computationOf, segmentKernel } from '../compiler.ts';
 import {
+  type CommunicationBuffer,
   type Computation,
   type ElementType,
   elementBytes,
   elementTypes,
+  regionsOf,
   type TensorType,
   tensorBytes,
 } from '../computation.ts';
@@ -18,6 +20,7 @@ import type { Transfer, Transfers } from '../transfers.ts';
 import type { Uniform } from '../uniform.ts';
 import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import type { Executables } from './executables.ts';
+import { evicted, HostRegions } from './host-regions.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 import { isView, singleKernel } from './single-kernel.ts';
 
@@ -45,7 +48,7 @@ export class XlaEngine implements Engine {
   readonly name = 'xla';
   readonly compiler: Compiler;
   readonly transfers: Transfers;
-  readonly allReduce: DeviceAllReduce | undefined;
+  allReduce: DeviceAllReduce | undefined;
   readonly #client: PjrtClient;
   readonly #executables: Executables;
   readonly #meter = new ByteMeter();
@@ -53,12 +56,22 @@ export class XlaEngine implements Engine {
   readonly #references = new Map<DeviceBuffer, number>();
   /** Gradient buffers that belong to {@link allReduce}. */
   readonly #borrowed = new WeakSet<DeviceBuffer>();
+  /** Buffers that share the memory of a larger one. */
+  readonly #unmetered = new WeakSet<DeviceBuffer>();
+  readonly #hostRegions: HostRegions;
 
-  constructor(client: PjrtClient, executables: Executables, settings: EngineSettings, allReduce?: DeviceAllReduce) {
+  /** @param openAllReduce on a GPU, opens the default all-reduce, or the one that uses NCCL's collectives */
+  constructor(
+    client: PjrtClient,
+    executables: Executables,
+    settings: EngineSettings,
+    openAllReduce?: (needsCollectives: boolean) => DeviceAllReduce,
+  ) {
     this.#client = client;
     this.#executables = executables;
+    this.#hostRegions = new HostRegions(client);
     this.transfers = client;
-    this.allReduce = allReduce;
+    this.allReduce = openAllReduce?.(false);
     this.compiler = {
       settings,
       compile: (computations, options) => executables.compile(computations, options),
@@ -66,6 +79,9 @@ export class XlaEngine implements Engine {
       reserve: (bytes) => client.reserve(bytes),
       pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),
+      useCollectives: () => {
+        if (this.allReduce?.usesCollectives === false) this.allReduce = openAllReduce?.(true);
+      },
       writeRange: (handle, first, data) => {
         const { id, type } = bufferOf(handle);
         client.writeRange(id, elementBytes[type] * first, type === 'bf16' ? toBfloat16(data) : data);
@@ -114,8 +130,8 @@ export class XlaEngine implements Engine {
     const left = (this.#references.get(buffer) ?? 0) - 1;
     if (left > 0) return void this.#references.set(buffer, left);
     this.#references.delete(buffer);
-    this.#meter.release(tensorBytes(buffer));
-    if (!this.#borrowed.has(buffer)) this.#client.destroy(buffer.id);
+    if (!this.#unmetered.has(buffer)) this.#meter.release(tensorBytes(buffer));
+    if (!this.#borrowed.has(buffer) && buffer.id !== evicted) this.#client.destroy(buffer.id);
   }
 
   read(handle: Handle): HostData {
@@ -185,6 +201,7 @@ export class XlaEngine implements Engine {
 
   #execute(computation: Computation, parameters: readonly DeviceBuffer[]): Handle[] {
     const executable = this.#executables.of(computation);
+    for (const { parameter } of computation.updates) this.#hostRegions.occupy(parameters[parameter]!);
     const ids = this.#client.execute(
       executable,
       parameters.map(({ id }) => id),
@@ -208,18 +225,24 @@ export class XlaEngine implements Engine {
     return this.#client.upload(type === 'bf16' ? toBfloat16(converted as Float32Array) : converted, { shape, type });
   }
 
-  #allocateGradients(types: readonly TensorType[]): Handle[] {
-    if (this.allReduce === undefined) {
-      return types.map(({ shape, type }) => this.upload(new Float32Array(elementsOf(shape)), shape, 'float32', type));
+  #allocateGradients(types: readonly CommunicationBuffer[]): Handle[] {
+    const buffers =
+      this.allReduce?.allocate(types).map(bufferOf) ??
+      types.map(({ shape, type, region }): DeviceBuffer => {
+        const id = region === undefined ? this.#upload(new Float32Array(elementsOf(shape)), { shape, type }) : evicted;
+        return { id, shape, type };
+      });
+    for (const region of regionsOf(types.map((type, at) => ({ ...type, buffer: buffers[at]! })))) {
+      for (const { buffer } of region.slice(1)) this.#unmetered.add(buffer);
+      if (this.allReduce === undefined) this.#hostRegions.add(region.map(({ buffer }) => buffer));
+      else for (const { buffer } of region) this.#borrowed.add(buffer);
     }
-    const buffers = this.allReduce.allocate(types).map(bufferOf);
-    for (const buffer of buffers) this.#borrowed.add(buffer);
     return buffers.map((buffer) => this.#retain(buffer));
   }
 
   #retain(buffer: DeviceBuffer, shape = buffer.shape): Handle {
     const references = this.#references.get(buffer) ?? 0;
-    if (references === 0) this.#meter.allocate(tensorBytes(buffer));
+    if (references === 0 && !this.#unmetered.has(buffer)) this.#meter.allocate(tensorBytes(buffer));
     this.#references.set(buffer, references + 1);
     return { buffer, shape, dtype: dtypes[buffer.type], ref: undefined };
   }

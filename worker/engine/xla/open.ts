@@ -1,11 +1,10 @@
 import { availableParallelism } from 'node:os';
 import { env } from 'node:process';
-import { type DeviceAllReduce, usesCollectives } from '../device-all-reduce.ts';
+import { usesCollectives } from '../device-all-reduce.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
 import { XlaEngine } from './engine.ts';
 import { Executables } from './executables.ts';
 import { NcclAllReduce } from './nccl/all-reduce.ts';
-import type { AddonClient } from './pjrt/addon-client.ts';
 import type { PjrtClient } from './pjrt/client.ts';
 import { openPjrtClient } from './pjrt/open.ts';
 import { SendReceiveAllReduce } from './send-receive/all-reduce.ts';
@@ -22,16 +21,9 @@ export function openXlaEngine(settings: EngineSettings): Engine {
     throw new EngineError('engineMissing', problem);
   }
   const executables = new Executables(client, settings, Math.min(maxConcurrentCompilations, availableParallelism()));
-  return new XlaEngine(
-    client,
-    executables,
-    settings,
-    settings.device === 'gpu' ? allReduceOf(client, settings) : undefined,
-  );
-}
-
-function allReduceOf(client: AddonClient, settings: EngineSettings): DeviceAllReduce {
-  return usesCollectives(env) ? new NcclAllReduce(client, settings) : new SendReceiveAllReduce(client);
+  const openAllReduce = (needsCollectives: boolean) =>
+    needsCollectives || usesCollectives(env) ? new NcclAllReduce(client, settings) : new SendReceiveAllReduce(client);
+  return new XlaEngine(client, executables, settings, settings.device === 'gpu' ? openAllReduce : undefined);
 }
 
 export function precisionProblem(

@@ -34,6 +34,7 @@ import { singleRankReducer } from '../../step/loopback.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
+import { isS3 } from '../../storage/location.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { describeOptimizer, identify } from './identify.ts';
@@ -144,12 +145,13 @@ class Compute {
       batchSize: training.globalBatchSize / worldSize,
       seed: training.seed,
       recycling: memory.recycling,
-      shardOptimizer: memory.shardOptimizer,
+      sharding: memory.sharding,
+      sharesStorage: isS3(config.checkpoint.directory),
       budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
       singleRank: worldSize === 1,
       maxSkippedSteps: training.maxSkippedSteps,
       rank: config.rank,
-      ranks: { worldSize, order: communication.order },
+      ranks: { worldSize, ranksPerPod: config.processesPerWorker, order: communication.order },
       gradientType: communication.gradientPrecision === 'BFloat16' ? 'bf16' : 'f32',
       compilation: { store: this.#store, onProgress: (progress) => this.#post({ kind: 'compiling', progress }) },
     });
@@ -183,7 +185,8 @@ class Compute {
     const { training, config } = this.#requireBuilt();
     const { engine } = training.request;
     const allReduce = deviceAllReduce(engine);
-    allReduce.connect(uniqueId, config, watch);
+    const { kind, shards } = training.sharding;
+    allReduce.connect(uniqueId, kind === 'Hybrid' ? { ...config, shards } : config, watch);
     const constants = allReduce.calibrate(engine, config, Math.max(...training.buckets.map(bucketBytes)));
     this.#post({ kind: 'connected', constants });
   }

@@ -123,9 +123,13 @@ function gradientPlan(plan: AllReducePlan): AllReducePlan {
   return { ...plan, buckets: plan.buckets.filter(({ holdsCounts }) => holdsCounts !== true) };
 }
 
+const idleLayer = { forwardSeconds: 0, backwardSeconds: 0, gradientBytes: 0 };
+
 export function withRecorded(run: Run, step: RecordedStep): Run {
   const { agreed, built, rank, worldSize } = run;
-  if (agreed === undefined || built?.work === undefined) return run;
+  // A sharded step is analysed from its measurements alone.
+  const work = built?.sharding === 'None' ? built.work : built?.layerNames?.map(() => idleLayer);
+  if (agreed === undefined || built === undefined || work === undefined) return run;
   const { constants } = agreed;
   const plan = gradientPlan(agreed.plan);
   // Drop steps recorded by an earlier attempt, which had a different plan.
@@ -139,14 +143,15 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     fixedChunkBytes: plan.fixedChunkBytes,
     chunkBytes: plan.chunkBytes,
     constants,
-    layers: withGradientType(built.work, plan.buckets).map(({ gradientBytes }, at) => ({
+    layers: withGradientType(work, plan.buckets).map(({ gradientBytes }, at) => ({
       name: built.layerNames?.[at] ?? '',
       gradientBytes,
     })),
-    buckets: plan.buckets.map(({ layer, elements, elementBytes, collective, reason }) => ({
+    buckets: plan.buckets.map(({ layer, elements, elementBytes, phase, collective, reason }) => ({
       layer,
       elements,
       ...(elementBytes && { elementBytes }),
+      ...(phase && { phase }),
       collective,
       reason,
     })),
@@ -225,7 +230,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.network && { network: run.network }),
     ...(run.warnings && { warnings: run.warnings }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
-    ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built) }),
+    ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built), sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),

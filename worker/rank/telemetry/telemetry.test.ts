@@ -44,7 +44,7 @@ function config(): WorkerConfig {
       heartbeatTimeoutSeconds: 30,
       timeoutSeconds: 5,
     },
-    memory: { recycling: true },
+    memory: { recycling: true, sharding: 'Auto' as const },
     checkpoint: { everySteps: 5, keep: 2, directory: 'checkpoints' },
     startupSeconds: 5,
   } satisfies Partial<WorkerConfig>;
@@ -58,6 +58,7 @@ const built: BuildSummary = {
   buckets: [],
   layout: { tensors: [] },
   awaitsAll: false,
+  sharding: 'None',
   hasInitialWeights: false,
   hostBytes: 0,
   planHash: '',

@@ -64,7 +64,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
 
 /** See xla/addon/collectives. NCCL's errors have the code ABORTED. */
 export interface NativeAllReduce {
-  /** A background thread polls `cancelled` until {@link close}. */
+  /** A background thread polls `cancelled` until {@link close}. For `shards`, see `DevicePlace`. */
   connect(
     nccl: string,
     uniqueId: Uint8Array,
@@ -72,6 +72,7 @@ export interface NativeAllReduce {
     worldSize: number,
     cancelled: Int32Array,
     timeoutMs: number,
+    shards: number,
   ): void;
   /** Replaces the arena, and returns the address of the gradients. */
   allocate(gradientBytes: number): number;

@@ -159,6 +159,28 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     for (const gathered of await run('all-gather')) assert.deepEqual([...gathered], local.flatMap(shardOf));
   });
 
+  it('sums the shards of all groups for Hybrid, all-gathers within each, and aborts all communicators', async () => {
+    await start(4);
+    const uniqueId = await ranks[0]!.call('uniqueId');
+    await onAll((rank) => rank.call('connect', uniqueId, 4, 30_000, 2));
+    const shardOf = (values: Float32Array, rank: number) => [...values.subarray(16 * (rank % 2)).subarray(0, 16)];
+    const local = ranks.map((_, at) => gradientOf(planOf(4, [32]), at));
+    const step = async (rank: Rank, at: number) => floatsOf((await rank.call('step', bytesOf(local[at]!))).sums);
+    await prepare(planOf(4, [32], { phase: 'reduce-scatter', shards: 2 }));
+    assert.deepEqual((await onAll(step)).flatMap(shardOf), [...sumOf(local), ...sumOf(local)]);
+    await prepare(planOf(4, [32], { phase: 'all-gather', shards: 2 }));
+    for (const [at, gathered] of (await onAll(step)).entries())
+      assert.deepEqual(
+        [...gathered],
+        local
+          .slice(at - (at % 2))
+          .slice(0, 2)
+          .flatMap(shardOf),
+      );
+    await ranks[0]!.call('cancelAfter', 100);
+    await assert.rejects(step(ranks[0]!, 0), { code: 'peerLost' });
+  });
+
   it("broadcasts rank 0's memory", async () => {
     await connect(3);
     const arraysOf = (rank: number) => [1, 0, 70_001].map((length) => new Uint8Array(length).map((_, at) => at + rank));

@@ -2,8 +2,14 @@ import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import type { LinkConstants } from '../../../communication/types.ts';
 import { calibrateDevices } from '../../calibrate-devices.ts';
-import { elementBytes, type TensorType, tensorBytes } from '../../computation.ts';
-import type { AllReduceWatchdog, DeviceAllReduce, DeviceClock, DeviceCollective } from '../../device-all-reduce.ts';
+import { type CommunicationBuffer, elementBytes, regionsOf, type TensorType, tensorBytes } from '../../computation.ts';
+import type {
+  AllReduceWatchdog,
+  DeviceAllReduce,
+  DeviceClock,
+  DeviceCollective,
+  DevicePlace,
+} from '../../device-all-reduce.ts';
 import { EngineError, type EngineSettings } from '../../engine.ts';
 import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';
 import type { NativeAllReduce } from '../../install/xla/addon-api.ts';
@@ -50,32 +56,29 @@ export class NcclAllReduce implements DeviceAllReduce {
     return new Uint8Array(this.#attempt(() => addon.ncclUniqueId(cuda.nccl)));
   }
 
-  connect(
-    uniqueId: Uint8Array,
-    { rank, worldSize }: { rank: number; worldSize: number },
-    watch: AllReduceWatchdog,
-  ): void {
+  connect(uniqueId: Uint8Array, { rank, worldSize, shards = worldSize }: DevicePlace, watch: AllReduceWatchdog): void {
     this.close();
     this.#membership = { rank, watch };
     watched.add(watch);
     const { addon, cuda } = this.#client.plugin;
     // NVLink SHARP does not reduce in a fixed order (NVIDIA/nccl#1497).
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
-    this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, watch.cancelled, watch.timeoutMs));
+    const { cancelled, timeoutMs } = watch;
+    this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, shards));
   }
 
   calibrate(clock: DeviceClock, { worldSize }: { worldSize: number }, maxBytes: number): LinkConstants {
     return calibrateDevices(clock, this, worldSize, maxBytes);
   }
 
-  allocate(types: readonly TensorType[]): Handle[] {
+  allocate(types: readonly CommunicationBuffer[]): Handle[] {
     this.#destroyBuffers();
-    const bytes = types.reduce((sum, type) => sum + alignedBytes(type), 0);
-    let address = this.#attempt(() => this.#native.allocate(bytes));
-    return types.map(({ type, shape }) => {
+    const { bytes, offsets } = layOutBuffers(types);
+    const arena = this.#attempt(() => this.#native.allocate(bytes));
+    return types.map(({ type, shape }, at) => {
+      const address = arena + offsets[at]!;
       const buffer = { id: this.#attempt(() => this.#client.native.view(address, type, shape)), type, shape };
       this.#addresses.set(buffer, address);
-      address += alignedBytes(buffer);
       return { buffer, shape, dtype: 'float32', ref: undefined };
     });
   }
@@ -153,7 +156,18 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 }
 
-export function alignedBytes(type: TensorType): number {
+/** The size of an arena for these buffers, and their offsets in it. */
+export function layOutBuffers(buffers: readonly CommunicationBuffer[]): { bytes: number; offsets: number[] } {
+  const offsets: number[] = [];
+  let bytes = 0;
+  for (const region of regionsOf(buffers.map((buffer, at) => ({ ...buffer, at })))) {
+    for (const { at } of region) offsets[at] = bytes;
+    bytes += alignedBytes(region[0]!);
+  }
+  return { bytes, offsets };
+}
+
+function alignedBytes(type: TensorType): number {
   return Math.ceil(tensorBytes(type) / bufferAlignmentBytes) * bufferAlignmentBytes;
 }
 

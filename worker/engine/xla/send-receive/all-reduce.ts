@@ -3,14 +3,14 @@ import path from 'node:path';
 import { type DevicePlan, planDeviceAllReduce } from '../../../communication/device/plan.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
 import type { AllReducePlan, LinkConstants } from '../../../communication/types.ts';
-import { elementBytes, type TensorType, tensorBytes } from '../../computation.ts';
+import { type CommunicationBuffer, elementBytes, tensorBytes } from '../../computation.ts';
 import type { AllReduceWatchdog, DeviceAllReduce, DeviceClock, DeviceCollective } from '../../device-all-reduce.ts';
 import { EngineError } from '../../engine.ts';
 import { versionText } from '../../install/cuda/nccl.ts';
 import type { NativeSendReceive } from '../../install/xla/addon-api.ts';
 import { xlaSourceDirectory } from '../../install/xla/paths.ts';
 import type { Handle } from '../../tensor.ts';
-import { alignedBytes, translateError } from '../nccl/all-reduce.ts';
+import { layOutBuffers, translateError } from '../nccl/all-reduce.ts';
 import type { AddonClient } from '../pjrt/addon-client.ts';
 import type { DeviceBuffer } from '../pjrt/client.ts';
 import { calibrateLinks } from './calibrate.ts';
@@ -89,19 +89,19 @@ export class SendReceiveAllReduce implements DeviceAllReduce {
     this.#plan = plan;
   }
 
-  allocate(types: readonly TensorType[]): Handle[] {
+  allocate(types: readonly CommunicationBuffer[]): Handle[] {
     this.#destroyBuffers();
     const {
       receiveElements: { urgent, bulk },
       isOneHost,
     } = this.#plan;
-    const bytes = types.reduce((sum, type) => sum + alignedBytes(type), 0);
-    let address = this.#attempt(() => this.#native.prepare(encodePlan(this.#plan), bytes, urgent, bulk, isOneHost));
+    const { bytes, offsets } = layOutBuffers(types);
+    const arena = this.#attempt(() => this.#native.prepare(encodePlan(this.#plan), bytes, urgent, bulk, isOneHost));
     if (this.hasWindows) console.error('the ranks of this worker all-reduce through peer-to-peer GPU memory');
-    return types.map(({ type, shape }) => {
+    return types.map(({ type, shape }, at) => {
+      const address = arena + offsets[at]!;
       const buffer = { id: this.#attempt(() => this.#client.native.view(address, type, shape)), type, shape };
       this.#addresses.set(buffer, address);
-      address += alignedBytes(buffer);
       return { buffer, shape, dtype: 'float32', ref: undefined };
     });
   }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <utility>
+#include <vector>
 
 namespace hayate {
 namespace {
@@ -75,7 +76,13 @@ void Communicator::Run() {
   try {
     cuda::UsePrimaryContext();
     nccl::Config config;
-    Await(nccl_.connect(&communicator_, membership_.world_size, membership_.unique_id, membership_.rank, &config));
+    const nccl::Result result =
+        nccl_.connect(&communicator_, membership_.world_size, membership_.unique_id, membership_.rank, &config);
+    Await(communicator_, result);
+    if (membership_.shards < membership_.world_size) {
+      Split(membership_.rank / membership_.shards, &shard_group_);
+      Split(membership_.rank % membership_.shards, &replica_group_);
+    }
     {
       const Lock lock(mutex_);
       is_connected_ = true;
@@ -91,7 +98,32 @@ void Communicator::Run() {
   }
   changed_.notify_all();
   // Aborted collectives complete with undefined results, so the failure must be visible first.
+  Abort();
+}
+
+void Communicator::Split(int color, nccl::Communicator* child) {
+  if (nccl_.split == nullptr) throw Failure(Code::kFailedPrecondition, "Hybrid sharding needs NCCL 2.18 or newer");
+  // The child inherits the nonblocking configuration. A thread of NCCL sets it while the parent is in progress.
+  const nccl::Result result = nccl_.split(communicator_, color, membership_.rank, child, nullptr);
+  Await(communicator_, result == nccl::kSuccess ? nccl::kInProgress : result);
+  const auto since = Clock::now();
+  while (__atomic_load_n(child, __ATOMIC_ACQUIRE) == nullptr) {
+    ThrowIfTimedOut(since, "the ranks did not connect to each other");
+    std::this_thread::sleep_for(kSleepDuration);
+    Await(communicator_, nccl::kInProgress);
+  }
+  Await(*child, nccl::kInProgress);
+}
+
+void Communicator::Abort() {
+  // An abort may wait for the stream, on which a kernel of another communicator may hang. So all abort at once.
+  std::vector<std::thread> threads;
+  for (nccl::Communicator* const group : {&shard_group_, &replica_group_}) {
+    if (const nccl::Communicator child = __atomic_load_n(group, __ATOMIC_ACQUIRE))
+      threads.emplace_back([this, child] { nccl_.abort(child); });
+  }
   if (communicator_ != nullptr) nccl_.abort(communicator_);
+  for (std::thread& thread : threads) thread.join();
 }
 
 std::optional<Communicator::Queued> Communicator::Next() {
@@ -112,7 +144,7 @@ void Communicator::Enqueue(const Queued& queued) {
   if (ready != nullptr) Check(driver_.stream_wait(stream, ready, 0), what);
   if (launch.host != nullptr) Check(driver_.to_device(address, launch.host, bytes, stream), what);
   if (launch.started != nullptr) Check(driver_.event_record(launch.started, stream), what);
-  if (bytes > 0) Await(Call(launch));
+  if (bytes > 0) Call(launch);
   if (launch.ended != nullptr) Check(driver_.event_record(launch.ended, stream), what);
   if (launch.host != nullptr) Check(driver_.to_host(launch.host, address, bytes, stream), what);
   Check(driver_.event_record(done, stream), what);
@@ -125,25 +157,30 @@ void Communicator::Enqueue(const Queued& queued) {
   changed_.notify_all();
 }
 
-nccl::Result Communicator::Call(const Launch& launch) {
+void Communicator::Call(const Launch& launch) {
   char* const all = launch.address;
-  const size_t shard_elements = launch.elements / membership_.world_size;
-  char* const shard = all + membership_.rank * shard_elements * nccl::BytesOf(launch.type);
+  const nccl::DataType type = launch.type;
+  const size_t shard_elements = launch.elements / membership_.shards;
+  char* const shard = all + membership_.rank % membership_.shards * shard_elements * nccl::BytesOf(type);
+  const nccl::Communicator world = communicator_, group = shard_group_ != nullptr ? shard_group_ : world;
   const cuda::Stream stream = stream_.get();
   switch (launch.collective) {
     case Collective::kAllReduce:
-      return nccl_.all_reduce(all, all, launch.elements, launch.type, nccl::kSum, communicator_, stream);
+      return Await(world, nccl_.all_reduce(all, all, launch.elements, type, nccl::kSum, world, stream));
     case Collective::kReduceScatter:
-      return nccl_.reduce_scatter(all, shard, shard_elements, launch.type, nccl::kSum, communicator_, stream);
+      Await(group, nccl_.reduce_scatter(all, shard, shard_elements, type, nccl::kSum, group, stream));
+      if (replica_group_ == nullptr) return;
+      return Await(replica_group_,
+                   nccl_.all_reduce(shard, shard, shard_elements, type, nccl::kSum, replica_group_, stream));
     case Collective::kAllGather:
-      return nccl_.all_gather(shard, all, shard_elements, launch.type, communicator_, stream);
+      return Await(group, nccl_.all_gather(shard, all, shard_elements, type, group, stream));
     case Collective::kBroadcast:
-      return nccl_.broadcast(all, all, launch.elements, launch.type, 0, communicator_, stream);
+      return Await(world, nccl_.broadcast(all, all, launch.elements, type, 0, world, stream));
   }
   ThrowInvalidArgument("unknown collective");
 }
 
-void Communicator::Await(nccl::Result result) {
+void Communicator::Await(nccl::Communicator communicator, nccl::Result result) {
   const auto since = Clock::now();
   while (result == nccl::kInProgress) {
     ThrowIfCancelled();
@@ -152,16 +189,18 @@ void Communicator::Await(nccl::Result result) {
       std::this_thread::yield();
     else
       std::this_thread::sleep_for(kSleepDuration);
-    nccl_.state(communicator_, &result);
+    nccl_.state(communicator, &result);
   }
   if (result != nccl::kSuccess) throw nccl::FailureOf(nccl_, result);
 }
 
 void Communicator::Watch() {
   ThrowIfCancelled();
-  nccl::Result state = nccl::kSuccess;
-  nccl_.state(communicator_, &state);
-  if (state != nccl::kInProgress) Await(state);
+  for (const nccl::Communicator communicator : {communicator_, shard_group_, replica_group_}) {
+    nccl::Result state = nccl::kSuccess;
+    if (communicator != nullptr) nccl_.state(communicator, &state);
+    if (state != nccl::kInProgress) Await(communicator, state);
+  }
   if (marked_ && events_.IsComplete(marker_)) marked_.reset();
   if (marked_) return ThrowIfTimedOut(*marked_, "the all-reduce did not complete");
   if (!std::exchange(has_unmarked_work_, false)) return;

@@ -20,12 +20,15 @@ namespace hayate {
 struct Membership {
   nccl::UniqueId unique_id;
   int rank, world_size;
+  // The number of consecutive ranks among which reduce-scatters and all-gathers run.
+  int shards;
   // Set to 1 by another JavaScript thread to cancel all collectives.
   const volatile int32_t* cancelled;
   std::chrono::milliseconds timeout;
 };
 
-// All run in place. Reductions are sums, rank r owns the r-th of equal shards, and rank 0 is the root of a broadcast.
+// All run in place. Reductions are sums, rank r owns shard r mod `shards`, and rank 0 is the root of a broadcast.
+// A reduce-scatter ends with an all-reduce among the ranks that own the same shard.
 enum class Collective { kAllReduce, kReduceScatter, kAllGather, kBroadcast };
 
 struct Launch {
@@ -75,9 +78,12 @@ class Communicator {
   // Waits for the next launch. Returns nullopt after the polling interval.
   std::optional<Queued> Next();
   void Enqueue(const Queued& queued);
-  nccl::Result Call(const Launch& launch);
+  void Call(const Launch& launch);
+  // Connects the ranks that pass the same color.
+  void Split(int color, nccl::Communicator* child);
+  void Abort();
   // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
-  void Await(nccl::Result result);
+  void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
   void ThrowIfCancelled();
@@ -97,6 +103,8 @@ class Communicator {
 
   GpuPriorityStream stream_;
   nccl::Communicator communicator_ = nullptr;
+  // Null unless there are fewer shards than ranks. All communicators use one stream, so they never run concurrently.
+  nccl::Communicator shard_group_ = nullptr, replica_group_ = nullptr;
   // The watchdog's event, and when it was recorded if it is pending.
   const cuda::Event marker_;
   std::optional<Clock::time_point> marked_;

@@ -32,6 +32,7 @@ Library FindAll(const std::string& name) {
   library.Find("ncclReduceScatter", &l.reduce_scatter);
   library.Find("ncclAllGather", &l.all_gather);
   library.Find("ncclBroadcast", &l.broadcast);
+  library.FindOptional("ncclCommSplit", &l.split);
   library.FindOptional("ncclCommWindowRegister", &l.register_window);
   library.FindOptional("ncclCommWindowDeregister", &l.remove_window);
   library.FindOptional("ncclGetPeerDevicePointer", &l.peer_pointer);

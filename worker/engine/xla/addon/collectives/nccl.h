@@ -41,6 +41,8 @@ struct Library {
   const char* (*last_error)(Communicator);
   Result (*unique_id)(UniqueId*);
   Result (*connect)(Communicator*, int ranks, UniqueId, int rank, Config*);
+  // Null before NCCL 2.18.
+  Result (*split)(Communicator, int color, int key, Communicator*, Config*);
   Result (*state)(Communicator, Result*);
   Result (*abort)(Communicator);
   Result (*all_reduce)(const void*, void*, size_t elements, DataType, int operation, Communicator, cuda::Stream);

@@ -14,14 +14,16 @@ GpuAllReduce& AllReduceOf(Call call) {
 
 void ConnectRanks(Call call) {
   const std::span<char> unique_id = call.span(1);
-  const int64_t rank = call.integer(2), world_size = call.integer(3);
+  const int64_t rank = call.integer(2), world_size = call.integer(3), shards = call.integer(6);
   const std::span<int32_t> cancelled = call.span<int32_t>(4);
   if (unique_id.size() != sizeof(nccl::UniqueId))
     ThrowInvalidArgument("the NCCL unique id must have " + std::to_string(sizeof(nccl::UniqueId)) + " bytes");
   if (rank < 0 || rank >= world_size) ThrowInvalidArgument("there is no rank " + std::to_string(rank));
+  if (shards < 1 || world_size % shards != 0) ThrowInvalidArgument("the shards must divide the world size");
   if (cancelled.empty()) ThrowInvalidArgument("the cancellation flag is empty");
   Membership membership{.rank = static_cast<int>(rank),
                         .world_size = static_cast<int>(world_size),
+                        .shards = static_cast<int>(shards),
                         .cancelled = cancelled.data(),
                         .timeout = std::chrono::milliseconds(call.integer(5))};
   std::memcpy(&membership.unique_id, unique_id.data(), unique_id.size());

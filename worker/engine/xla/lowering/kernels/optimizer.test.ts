@@ -80,13 +80,15 @@ describe('lowered optimizers @native', () => {
     }
   });
 
-  it('ApplyLamb completes the update of a shard like the host optimizer', () => {
+  it('take the norms of LAMB from the input, if the variable is a shard', () => {
     const step: OptimizerStep = { kind: 'lamb', ...moments, weightDecay: 0.2 };
-    const shard = { ...caseOf(step, gradient), attrs: { step, isShard: true } };
-    const direction = vector([...runCases(client, [shard], 'float32')[0]![0]!.data]);
-    const inputs = { variable: vector(variable), direction, scalars: shard.inputs['scalars']! };
-    const [outputs] = runCases(client, [{ kernel: 'ApplyLamb', inputs, attrs: { step } }], 'float32');
-    assertClose(outputs![0]!.data, reference(step)[0]!, 1e-5, 'variable');
+    const whole = caseOf(step, gradient);
+    const [norms] = runCases(client, [{ ...whole, attrs: { step, returnsLambNorms: true } }], 'float32')[0]!;
+    // Four times the squared norm of the variable doubles the trust ratio.
+    const lambNorms = vector([4 * norms!.data[0]!, norms!.data[1]!]);
+    const [outputs] = runCases(client, [{ ...whole, inputs: { ...whole.inputs, lambNorms } }], 'float32');
+    const expected = [...reference(step)[0]!].map((updated, at) => 2 * updated - variable[at]!);
+    assertClose(outputs![0]!.data, Float32Array.from(expected), 1e-5, 'variable');
   });
 
   it('SquaredNorm accumulates bf16 gradients in float32', () => {

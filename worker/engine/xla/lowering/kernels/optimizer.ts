@@ -15,7 +15,7 @@ import {
   sub,
 } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { reshape, unstack } from '../stablehlo/movement.ts';
+import { reshape, stack, unstack } from '../stablehlo/movement.ts';
 import { sum } from '../stablehlo/reduce.ts';
 import { f32 } from '../stablehlo/types.ts';
 import type { Inputs, Lowerings } from './lowering.ts';
@@ -30,6 +30,8 @@ interface State {
   learningRate: Tensor;
   /** Adam's bias corrections, 1 / (1 − βᵗ). */
   corrections: [Tensor, Tensor];
+  /** If the variable is a shard: the squared norms of the whole variable and of its LAMB update. */
+  lambNorms?: Tensor | undefined;
 }
 
 /** The amount to subtract from the variable, followed by the new slots. */
@@ -59,9 +61,15 @@ function adam({ slots, gradient, corrections }: State, step: StepOf<'adam' | 'la
   return [div(mul(m, corrections[0]), add(sqrt(mul(v, corrections[1])), step.epsilon)), m, v];
 }
 
-function lambChange(variable: Tensor, direction: Tensor, learningRate: Tensor, step: UpdateStep): Tensor {
+function lambUpdate({ variable }: State, direction: Tensor, step: UpdateStep) {
   const decayed = add(direction, mul(variable, step.weightDecay ?? 0));
-  const [variableNorm, updateNorm] = [sqrt(squaredNormOf(variable)), sqrt(squaredNormOf(decayed))];
+  return { decayed, squaredNorms: [squaredNormOf(variable), squaredNormOf(decayed)] };
+}
+
+function lambChange(state: State, direction: Tensor, step: UpdateStep): Tensor {
+  const { decayed, squaredNorms } = lambUpdate(state, direction, step);
+  const { learningRate, lambNorms } = state;
+  const [variableNorm, updateNorm] = (lambNorms ? unstack(lambNorms, 0) : squaredNorms).map(sqrt) as [Tensor, Tensor];
   const hasNorms = and(compare(variableNorm, '>', 0), compare(updateNorm, '>', 0));
   const trustRatio = select(hasNorms, div(variableNorm, updateNorm), 1);
   return mul(mul(learningRate, trustRatio), decayed);
@@ -85,8 +93,7 @@ function updateRule(state: State, step: UpdateStep): Update {
     case 'adam':
     case 'lamb': {
       const [direction, ...moments] = adam(state, step);
-      const change =
-        step.kind === 'adam' ? mul(learningRate, direction) : lambChange(state.variable, direction, learningRate, step);
+      const change = step.kind === 'adam' ? mul(learningRate, direction) : lambChange(state, direction, step);
       return [change, ...moments];
     }
   }
@@ -96,11 +103,11 @@ function updateRule(state: State, step: UpdateStep): Update {
  * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds the per-step
  * values: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
  * A non-finite gradient makes its element of the variable NaN, so that it can be detected without a reduction.
- * For a shard of a variable, LAMB returns the direction for {@link applyLamb} instead of the variable.
+ * With `returnsLambNorms`, it returns only a shard's contribution to the input `lambNorms`.
  */
 function applyOptimizer(
-  inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm'> & { slots?: Tensor[] },
-  { step, isShard }: { step: UpdateStep; isShard?: boolean },
+  inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm' | 'lambNorms'> & { slots?: Tensor[] },
+  { step, returnsLambNorms }: { step: UpdateStep; returnsLambNorms?: boolean },
 ): Tensor[] {
   const { variable, squaredNorm } = inputs;
   const [learningRate, scale, ...corrections] = unstack(inputs.scalars, 0) as [Tensor, Tensor, Tensor, Tensor];
@@ -113,26 +120,16 @@ function applyOptimizer(
   }
   if (step.clipValue !== undefined) gradient = clamp(gradient, -step.clipValue, step.clipValue);
   if (step.l2) gradient = add(gradient, mul(variable, step.l2));
-  const state = { variable, slots, gradient, learningRate, corrections };
-  if (isShard && step.kind === 'lamb') {
-    const [direction, ...moments] = adam(state, step);
-    return [select(finite(unclipped), direction, NaN), ...moments];
-  }
+  const state = { variable, slots, gradient, learningRate, corrections, lambNorms: inputs.lambNorms };
+  if (returnsLambNorms && step.kind === 'lamb')
+    return [stack(lambUpdate(state, adam(state, step)[0], step).squaredNorms, 0)];
   const [change, ...newSlots] = updateRule(state, step);
   // Added to the change, because 1 − learningRate × weightDecay loses most of its digits in float32.
   const decay = step.kind !== 'lamb' && step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
   return [select(finite(unclipped), sub(variable, add(change, decay)), NaN), ...newSlots];
 }
 
-function applyLamb(
-  { variable, direction, scalars }: Inputs<'variable' | 'direction' | 'scalars'>,
-  { step }: { step: UpdateStep },
-): Tensor {
-  return sub(variable, lambChange(variable, direction, unstack(scalars, 0)[0] as Tensor, step));
-}
-
 export const optimizers: Lowerings = {
-  ApplyLamb: applyLamb,
   ApplyOptimizer: applyOptimizer,
   SquaredNorm: ({ tensors }: { tensors: Tensor[] }) => tensors.map(squaredNormOf).reduce(add),
 };

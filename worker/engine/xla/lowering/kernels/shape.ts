@@ -88,6 +88,17 @@ function broadcastArgs({ s0, s1 }: Inputs<'s0' | 's1'>): Tensor {
   return select(compare(aligned(s0), '==', 1), aligned(s1), aligned(s0));
 }
 
+/** The row of a matrix at a scalar `index` that is in range. */
+function rowOf({ x, index }: Inputs<'x' | 'index'>): Tensor {
+  const [shape, start] = [x.shape.with(0, 1), [index, x.builder.constant(0, 'i32')]];
+  return x.builder.op('dynamic_slice', [x, ...start], { shape, type: x.type }, { slice_sizes: shape });
+}
+
+/** Replaces that row with one of shape `[1, columns]`. It runs in place if `x` is donated. */
+function updateRow({ x, row, index }: Inputs<'x' | 'row' | 'index'>): Tensor {
+  return x.builder.op('dynamic_update_slice', [x, row, index, x.builder.constant(0, 'i32')], x);
+}
+
 /** Shape and data movement kernels. */
 export const shapes: Lowerings = {
   BatchToSpaceND: batchToSpace,
@@ -106,6 +117,7 @@ export const shapes: Lowerings = {
   Reshape: ({ x }: Inputs<'x'>, { shape }: { shape: number[] }) =>
     reshape(x, util.inferFromImplicitShape(shape, elementsOf(x.shape))),
   Reverse: ({ x }: Inputs<'x'>, { dims }: { dims: number[] }) => reverse(x, util.parseAxisParam(dims, [...x.shape])),
+  Row: rowOf,
   Slice: ({ x }: Inputs<'x'>, { begin, size }: { begin: number[]; size: number[] }) =>
     slice(x, ...(slice_util.parseSliceParams(x as never, begin, size) as [number[], number[]])),
   SpaceToBatchND: spaceToBatch,
@@ -113,4 +125,5 @@ export const shapes: Lowerings = {
   Tile: tile,
   Transpose: ({ x }: Inputs<'x'>, { perm }: { perm: number[] }) => transpose(x, perm),
   Unpack: unpack,
+  UpdateRow: updateRow,
 };

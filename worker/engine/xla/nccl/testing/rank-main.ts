@@ -28,9 +28,9 @@ const offsetOf = (bucket: number) => buckets.slice(0, bucket).reduce((sum, { ele
 const commands = {
   library: () => allReduce.library,
   uniqueId: () => allReduce.getUniqueId(),
-  connect(uniqueId: Uint8Array, worldSize: number, timeoutMs: number) {
+  connect(uniqueId: Uint8Array, worldSize: number, timeoutMs: number, shards?: number) {
     cancelled = new Int32Array(new SharedArrayBuffer(4));
-    allReduce.connect(uniqueId, { rank, worldSize }, { cancelled, timeoutMs });
+    allReduce.connect(uniqueId, { rank, worldSize, shards }, { cancelled, timeoutMs });
   },
   calibrate: (worldSize: number) => calibrateDevices(client, allReduce, worldSize, 0),
   /** Uses another thread, because this one may be blocked by then. */

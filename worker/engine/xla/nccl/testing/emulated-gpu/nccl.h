@@ -26,7 +26,7 @@ struct Communicator {
   int rank, ranks;
   // A file for each rank. Its owner keeps it locked as long as it lives.
   std::vector<int> files;
-  size_t collectives = 0;
+  size_t collectives = 0, splits = 0;
   // Number of messages so far, for each rank.
   std::map<int, size_t> sent, received;
   // Windows that were registered so far.
@@ -160,6 +160,18 @@ inline hayate::nccl::Result StateOf(Communicator* c) {
   return c->busy == 0 && c->AreAllHere() ? 0 : hayate::nccl::kInProgress;
 }
 
+// Returns null if the folder does not exist.
+inline Communicator* Join(const fs::path& folder, int rank, int ranks) {
+  const fs::path partial = folder / ("partial-" + std::to_string(rank));
+  const int file = open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
+  if (file < 0) return nullptr;
+  auto* const c = new Communicator{folder, rank, ranks, std::vector<int>(ranks, -1)};
+  c->files[rank] = file;
+  flock(file, LOCK_EX);
+  fs::rename(partial, c->FileOf(rank));
+  return c;
+}
+
 using hayate::nccl::UniqueId;
 
 extern "C" {
@@ -181,13 +193,29 @@ int ncclCommInitRankConfig(void** made, int ranks, UniqueId id, int rank, hayate
   if (const char* const problem = std::getenv(("EMULATED_NCCL_PROBLEM_" + std::to_string(rank)).c_str())) {
     return last_words = problem, 2;
   }
-  auto* const c = new Communicator{id.bytes, rank, ranks, std::vector<int>(ranks, -1)};
-  const fs::path partial = c->folder / ("partial-" + std::to_string(rank));
-  c->files[rank] = open(partial.c_str(), O_CREAT | O_RDWR | O_CLOEXEC, 0600);
-  if (c->files[rank] < 0) return 2;
-  flock(c->files[rank], LOCK_EX);
-  fs::rename(partial, c->FileOf(rank));
-  return *made = c, hayate::nccl::kInProgress;
+  *made = Join(id.bytes, rank, ranks);
+  return *made == nullptr ? 2 : hayate::nccl::kInProgress;
+}
+// Ranks keep their order. The child appears only while the parent is polled.
+int ncclCommSplit(void* raw, int color, int key, void** made, hayate::nccl::Config* config) {
+  const Turn alone(turn);
+  auto* const c = static_cast<Communicator*>(raw);
+  if (config != nullptr || key != c->rank || c->pending || c->busy > 0) return 4;
+  const fs::path folder = c->folder / ("split-" + std::to_string(c->splits++));
+  const auto color_file = [folder](int rank) { return folder / ("color-" + std::to_string(rank)); };
+  fs::create_directories(folder / std::to_string(color));
+  fs::create_symlink(std::to_string(color), color_file(c->rank));
+  *made = nullptr;
+  c->pending = [=] {
+    int rank = 0, ranks = 0;
+    for (int of = 0; of < c->ranks; of++) {
+      if (!fs::is_symlink(color_file(of))) return false;
+      if (of == c->rank) rank = ranks;
+      ranks += fs::read_symlink(color_file(of)) == std::to_string(color);
+    }
+    return *made = Join(folder / std::to_string(color), rank, ranks), true;
+  };
+  return hayate::nccl::kInProgress;
 }
 int ncclCommGetAsyncError(void* c, int* result) { return *result = StateOf(static_cast<Communicator*>(c)), 0; }
 int ncclCommAbort(void* raw) {

@@ -1,0 +1,29 @@
+const maxRanks = 4096;
+
+/**
+ * The smallest world size whose peak is within the budget, or undefined if there is none. Above one pod, only whole
+ * pods count. Each peak takes a plan, so this interpolates: from 2 ranks on, peaks are nearly linear in 1 / world size.
+ */
+export async function smallestWorldSize(
+  peakAt: (worldSize: number) => Promise<number>,
+  { ranksPerPod, budgetBytes }: { ranksPerPod: number; budgetBytes: number },
+): Promise<number | undefined> {
+  if ((await peakAt(1)) <= budgetBytes) return 1;
+  const sizes = Array.from({ length: maxRanks - 1 }, (_, at) => at + 2).filter(
+    (size) => size < ranksPerPod || size % ranksPerPod === 0,
+  );
+  const measure = async (at: number) => ({ at, inverse: 1 / sizes[at]!, bytes: await peakAt(sizes[at]!) });
+  let exceeds = await measure(0);
+  if (exceeds.bytes <= budgetBytes) return sizes[0];
+  let fits = await measure(sizes.length - 1);
+  if (fits.bytes > budgetBytes) return undefined;
+  while (fits.at - exceeds.at > 1) {
+    const slope = (exceeds.bytes - fits.bytes) / (exceeds.inverse - fits.inverse);
+    const inverse = fits.inverse + (budgetBytes - fits.bytes) / slope;
+    const guess = sizes.findLastIndex((size) => 1 / size > inverse) + 1;
+    const measured = await measure(Math.max(exceeds.at + 1, Math.min(fits.at - 1, guess)));
+    if (measured.bytes <= budgetBytes) fits = measured;
+    else exceeds = measured;
+  }
+  return sizes[fits.at];
+}

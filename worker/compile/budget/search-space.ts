@@ -1,0 +1,90 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { slotNamesOf } from '../../engine/updates.ts';
+import type { Graph } from '../../graph/graph.ts';
+import type { OptimizerOptions } from '../../program/define.ts';
+import { ConfigurationError } from '../../program/program-error.ts';
+import type { StepOptions } from '../plan-step.ts';
+import type { PlanTarget } from '../plan-target.ts';
+import { shardsOf, shardsWeights } from '../planned-sharding.ts';
+import { maxRecomputationLevel } from '../recomputation/select.ts';
+import { defaultForwardSegments } from '../segments/outline.ts';
+import type { ShardingOption } from './sharding-search.ts';
+
+/** A dimension that is set here is fixed. */
+export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
+  /** See `memory.sharding`. Defaults to `Auto`. */
+  sharding?: ShardingKind | 'Auto' | undefined;
+  /** The number of chunks of the output head and loss. */
+  lossChunks?: number | undefined;
+  /** All pods are known to see the same checkpoint storage, which they need if weights are sharded across them. */
+  sharesStorage?: boolean | undefined;
+}
+
+/** More chunks or micro-batches would save little, and slow down planning and compilation. */
+export const maxParts = 32;
+export const maxForwardSegments = 64;
+
+/** Throws ConfigurationError if the requested sharding cannot work. */
+export function checkSharding({ sharding = 'Auto', ranks }: SearchOptions, { compiler }: PlanTarget): void {
+  if (sharding === 'Auto' || sharding === 'None') return;
+  if (compiler === undefined) {
+    const advice =
+      'run `hayate install cpu` or `hayate install gpu` (Linux x64), use a worker image that has XLA, or omit the setting';
+    throw new ConfigurationError([`memory.sharding: ${sharding} needs the XLA engine; ${advice}`], 'needsXla');
+  }
+  if (sharding === 'Hybrid' && (ranks?.worldSize ?? 1) > 1 && (ranks?.ranksPerPod ?? 1) === 1) {
+    const advice = 'raise workers.processesPerWorker, or use Full';
+    throw new ConfigurationError(
+      [`memory.sharding: Hybrid shards within a pod, but each pod has one rank; ${advice}`],
+      'memoryBudget',
+    );
+  }
+}
+
+/** The strategies of each sharding that the options allow. */
+export function shardingOptions(
+  options: SearchOptions & { batchSize: number },
+  model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean },
+  target: PlanTarget,
+): ShardingOption[] {
+  const { graph, optimizer, allowsMicroBatches } = model;
+  const { ranks, sharesStorage = false } = options;
+  const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
+  const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
+  const divisors = [1];
+  for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
+    if (options.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
+  }
+  const elements = (ids: readonly { value: number }[]) =>
+    ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
+  const trainedBytes = 4 * elements(graph.variables.filter(({ kind }) => kind === 'trained'));
+  // At least bfloat16.
+  const frozenBytes = 2 * elements(graph.constants.filter(({ weight }) => weight !== undefined));
+  const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
+  const segments = defaultForwardSegments(graph, hasPeers && target.compiler?.settings.device === 'cpu');
+  return (hasPeers && target.compiler ? allowedShardings(options) : ['None' as const]).map((sharding) => {
+    const [shards, hasShardedWeights] = [shardsOf(sharding, ranks), shardsWeights(sharding)];
+    return {
+      space: {
+        sharding: [sharding],
+        recomputation: unlessFixed(options.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
+        forwardSegments: unlessFixed(options.forwardSegments, doubling(segments, maxForwardSegments)),
+        lossChunks: unlessFixed(options.lossChunks, doubling(1, maxParts)),
+        microBatches: unlessFixed(options.microBatches, divisors),
+        regathered: hasShardedWeights ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
+        prefetch: sharding === 'None' ? [1] : unlessFixed(options.prefetch, [2, 1]),
+      },
+      stateBytes:
+        (trainedBytes + frozenBytes) / (hasShardedWeights ? shards : 1) +
+        (slotNamesOf(optimizer).length * trainedBytes) / shards,
+      isLastResort: sharding === 'Full' && !sharesStorage && shards > (ranks?.ranksPerPod ?? 1),
+    };
+  });
+}
+
+function allowedShardings({ sharding = 'Auto', ranks }: SearchOptions): ShardingKind[] {
+  const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
+  if (sharding !== 'Auto') return [sharding];
+  return ['None', 'Optimizer', ...(ranksPerPod > 1 && ranksPerPod < worldSize ? (['Hybrid'] as const) : []), 'Full'];
+}
