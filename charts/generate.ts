@@ -7,8 +7,9 @@ import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { manifestSchema } from '@hayate/crds/schema/json-schema.ts';
 import { version } from '@hayate/crds/version.ts';
-import { gangPermissions, permissions } from '@hayate/operator/permissions.ts';
+import { permissions, schedulingPermissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
+import { dashboardJson } from '../deploy/dashboards/dashboard.ts';
 import { fleet } from '../deploy/dashboards/fleet.ts';
 import { job } from '../deploy/dashboards/job.ts';
 import { operator } from '../deploy/dashboards/operator.ts';
@@ -22,7 +23,7 @@ const yaml = (source: string, value: unknown) =>
 
 const dashboards = Object.entries({ fleet, job, operator }).map(([name, dashboard]) => [
   `charts/hayate/dashboards/${name}.json`,
-  `${JSON.stringify(dashboard().build(), null, 2)}\n`,
+  dashboardJson(dashboard()),
 ]);
 /** Hand-written files that name the version. */
 const versioned = globSync(
@@ -42,17 +43,18 @@ const generated: Record<string, string> = {
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,
   'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobCrd().spec),
   'charts/hayate/generated/rules-jobs.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'jobs')),
-  'charts/hayate/generated/rules-gang.yaml': yaml(
+  'charts/hayate/generated/rules-scheduling.yaml': yaml(
     'operator/permissions.ts',
     Object.fromEntries(
-      Object.entries(gangPermissions).map(([api, permission]) => [api, policyRules([permission], 'jobs')]),
+      Object.entries(schedulingPermissions).map(([feature, needed]) => [feature, policyRules(needed)]),
     ),
   ),
+  'charts/hayate/generated/runbook.yaml': yaml('docs/guides/runbook.md', runbookSections()),
   'charts/hayate/generated/rules-lease.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'lease')),
   'charts/hayate/generated/rules-cluster.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'cluster')),
   'docs/guides/security.md': withSection(
     readFileSync(path.join(root, 'docs/guides/security.md'), 'utf8'),
-    rbacTable([...permissions, ...Object.values(gangPermissions)]),
+    rbacTable([...permissions, ...Object.values(schedulingPermissions).flat()]),
   ),
 };
 const stale = Object.entries(generated).filter(([file, text]) => current(file) !== text);
@@ -71,6 +73,13 @@ function current(file: string): string | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** The runbook's section for each alert, with links reduced to their text. */
+function runbookSections(): Record<string, string> {
+  const text = current('docs/guides/runbook.md')!.replace(/\[([^\]]+)\]\([^)]+\)/g, '$1');
+  const sections = text.matchAll(/^## (Hayate\w+)\n([^]*?)(?=^## )/gm);
+  return Object.fromEntries([...sections].map(([, alert, section]) => [alert!, section!.trim()]));
 }
 
 /** Replaces the text between the two markers in a document. */

@@ -8,10 +8,10 @@ interface PolicyRule {
   verbs: string[];
 }
 
-/** Returns the RBAC rules that the operator needs in one scope. */
-export function policyRules(permissions: readonly Permission[], scope: Permission['scope']): PolicyRule[] {
+/** Returns the RBAC rules that the operator needs in one scope, or in all. */
+export function policyRules(permissions: readonly Permission[], scope?: Permission['scope']): PolicyRule[] {
   return permissions
-    .filter((permission) => permission.scope === scope)
+    .filter((permission) => permission.scope === (scope ?? permission.scope))
     .map(({ group, resource, names, verbs }) => ({
       apiGroups: [group],
       resources: [resource],

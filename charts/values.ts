@@ -72,6 +72,13 @@ const monitoring = z
       .describe(
         'Labels by which your Prometheus selects monitors and rules. For kube-prometheus-stack this is usually release: NAME-OF-ITS-RELEASE.',
       ),
+    runbookUrl: z
+      .string()
+      .regex(/^(https?:\/\/[^\s#]+)?$/)
+      .default('')
+      .describe(
+        'URL of the runbook page, to which alerts link in runbook_url. A release from GitHub sets it. If empty, each alert contains its section in the annotation runbook instead.',
+      ),
     namespace: name
       .min(1)
       .default('monitoring')
@@ -125,7 +132,7 @@ export const values = z.strictObject({
   jobDefaults: strictJobDefaults
     .default({})
     .describe(
-      'Defaults for all jobs: checkpoint, resources, envFrom, tolerations and queueName. A job keeps the defaults that it was created with.',
+      'Defaults for all jobs: checkpoint, queueName and a pod template. A job keeps the defaults that it was created with.',
     ),
   crds,
   operator,

@@ -43,7 +43,7 @@ export const communication = z
       .max(65_000)
       .default(29_600)
       .describe(
-        'Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.',
+        'Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports. With hostNetwork, metrics use port + processesPerWorker + 1 instead of 9464, and jobs on one node need ports that do not overlap.',
       ),
     heartbeatTimeoutSeconds: z
       .int32()

@@ -1,10 +1,7 @@
 import { z } from 'zod';
 import { checkpoint, volumeName, volumePath } from './checkpoint.ts';
-import { defaultWorkerName } from './pod-template.ts';
+import { containerFields, defaultWorkerName, podFields } from './pod-template.ts';
 import { scheduling } from './scheduling.ts';
-
-/** Validated as part of each job's pod template. */
-const passthrough = z.looseObject({});
 
 /** `status.defaults` of a TrainingJob. */
 export const jobDefaults = z.object({
@@ -15,19 +12,16 @@ export const jobDefaults = z.object({
     })
     .optional()
     .describe('Checkpoint location of jobs that set no directory and mount no checkpoint volume.'),
-  resources: passthrough
-    .optional()
-    .describe('Requests and limits of the worker container, for each resource that a job does not mention.'),
-  envFrom: z
-    .array(passthrough)
-    .optional()
-    .describe("Sources of environment variables, such as a Secret with S3 credentials. A job's own take precedence."),
-  tolerations: z.array(passthrough).optional().describe('Tolerations of jobs that set none.'),
   queueName: scheduling.unwrap().shape.queueName.describe('Kueue LocalQueue of jobs that set none.'),
+  template: z
+    .looseObject({})
+    .optional()
+    .describe("PodTemplateSpec that each job's workers.template is merged into. The first container is the worker."),
 });
 
 export type JobDefaults = z.output<typeof jobDefaults>;
 
+const strings = z.record(z.string(), z.string());
 const quantities = z.record(
   z.string(),
   z.union([z.number(), z.string().regex(/^(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?$/)]),
@@ -49,63 +43,135 @@ const toleration = z
   })
   .partial();
 
+/** An object with the fields of `shape`, and any others of `known`. */
+const objectOf = (known: readonly string[], shape: z.ZodRawShape) =>
+  z
+    .looseObject(shape)
+    .partial()
+    .superRefine((object, context) => {
+      for (const key of Object.keys(object).filter((name) => !known.includes(name)))
+        context.addIssue({ code: 'custom', path: [key], message: 'is not a known field' });
+    })
+    .meta({ propertyNames: { enum: known } });
+
+const container = objectOf(containerFields, {
+  resources: z.strictObject({ requests: quantities, limits: quantities, claims: z.array(z.looseObject({})) }).partial(),
+  envFrom: z.array(envSource),
+});
+
+const template = z
+  .strictObject({
+    metadata: z.strictObject({ labels: strings, annotations: strings }).partial(),
+    spec: objectOf(podFields, {
+      containers: z.array(container),
+      imagePullSecrets: z.array(z.strictObject({ name: z.string() })),
+      nodeSelector: strings,
+      priorityClassName: z.string(),
+      serviceAccountName: z.string(),
+      tolerations: z.array(toleration),
+    }).describe('Any other field of a PodSpec is allowed too.'),
+  })
+  .partial();
+
 const strictField = <T extends z.ZodType>(name: keyof JobDefaults, schema: T) =>
   schema.optional().describe(jobDefaults.shape[name].description ?? '');
 
 /** The chart value `jobDefaults`. It rejects unknown fields, because a typo would be copied to every new job. */
 export const strictJobDefaults = jobDefaults.strict().extend({
   checkpoint: strictField('checkpoint', jobDefaults.shape.checkpoint.unwrap().strict()),
-  resources: strictField('resources', z.strictObject({ requests: quantities, limits: quantities }).partial()),
-  envFrom: strictField('envFrom', z.array(envSource)),
-  tolerations: strictField('tolerations', z.array(toleration)),
+  template: strictField('template', template),
 });
 
+type Fields = Record<string, unknown>;
 type Resources = Partial<Record<'requests' | 'limits', object>>;
 
-/** The fields of a pod template that defaults affect. */
-interface PodSpec {
-  containers?: { resources?: Resources; envFrom?: object[]; volumeMounts?: { mountPath: string }[] }[];
-  volumes?: { name: string }[];
+interface Template {
+  spec?: { containers?: { name?: string; volumeMounts?: { mountPath: string }[] }[]; volumes?: { name: string }[] };
 }
 
 interface Spec {
   checkpoint: z.output<typeof checkpoint>;
   scheduling?: z.output<typeof scheduling>;
-  workers: { template?: { spec?: unknown } };
+  workers: { template?: object };
 }
 
 /** The spec that a job runs with. Whatever the job sets itself takes precedence. */
 export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults | undefined): S {
   if (defaults === undefined) return spec;
-  const { resources, envFrom, tolerations, queueName } = defaults;
-  const pod = (spec.workers.template?.spec ?? {}) as PodSpec;
-  const [own = {}, ...sidecars] = pod.containers ?? [];
-  const worker = {
-    name: defaultWorkerName,
-    ...own,
-    ...(resources && { resources: withDefaultResources(own.resources ?? {}, resources) }),
-    ...(envFrom && { envFrom: [...envFrom, ...(own.envFrom ?? [])] }),
+  const { queueName } = defaults;
+  const own: Template = spec.workers.template ?? {};
+  // The first containers of both templates are the worker, whatever their names.
+  const name = own.spec?.containers?.[0]?.name ?? defaultWorkerName;
+  const withWorker = ({ spec: pod, ...rest }: Template) => {
+    const [worker, ...sidecars] = pod?.containers ?? [];
+    return { ...rest, spec: { ...pod, containers: [{ ...worker, name }, ...sidecars] } };
   };
-  const podSpec = { ...(tolerations && { tolerations }), ...pod, containers: [worker, ...sidecars] };
   return {
     ...spec,
     ...(queueName && { scheduling: { queueName, ...spec.scheduling } }),
-    checkpoint: { ...spec.checkpoint, ...(hasCheckpointLocation(spec, pod) ? {} : defaults.checkpoint) },
-    workers: { ...spec.workers, template: { ...spec.workers.template, spec: podSpec } },
+    checkpoint: { ...spec.checkpoint, ...(hasCheckpointLocation(spec, own) ? {} : defaults.checkpoint) },
+    workers: { ...spec.workers, template: merged(withWorker(defaults.template ?? {}), withWorker(own)) },
   };
 }
 
+/** Merges two templates, or two containers. A field without a rule is replaced as a whole. */
+function merged(defaults: object, own: object): Fields {
+  const result: Fields = { ...defaults };
+  for (const [field, value] of Object.entries(own)) {
+    const rule = Object.hasOwn(defaults, field) && value !== null ? mergeRules.get(field) : undefined;
+    result[field] = rule === undefined ? value : rule(result[field] as never, value as never);
+  }
+  return result;
+}
+
+const byKey = (defaults: object, own: object) => ({ ...defaults, ...own });
+
+/** Merges lists whose items are identified by `key`. The defaults come first, so that variables can refer to them. */
+const byItem =
+  (key: string, combine = (_default: Fields, own: Fields) => own) =>
+  (defaults: Fields[], own: Fields[]) => [
+    ...defaults.map((item) => {
+      const same = own.find((other) => other[key] === item[key]);
+      return same === undefined ? item : combine(item, same);
+    }),
+    ...own.filter((item) => !defaults.some((other) => other[key] === item[key])),
+  ];
+
+const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
+  Object.entries({
+    metadata: merged,
+    spec: merged,
+    labels: byKey,
+    annotations: byKey,
+    nodeSelector: byKey,
+    affinity: byKey,
+    securityContext: byKey,
+    containers: byItem('name', merged),
+    initContainers: byItem('name', merged),
+    env: byItem('name'),
+    imagePullSecrets: byItem('name'),
+    resourceClaims: byItem('name'),
+    volumes: byItem('name'),
+    volumeMounts: byItem('mountPath'),
+    envFrom: (defaults: object[], own: object[]) => [...defaults, ...own],
+    resources: withDefaultResources,
+  }),
+);
+
 /** A default request could exceed the job's own limit, so a resource gets both defaults or neither. */
-function withDefaultResources(own: Resources, defaults: Resources): Resources {
+function withDefaultResources(defaults: Resources, own: Resources): Resources {
   const mentioned = { ...own.requests, ...own.limits };
-  const merged = (kind: keyof Resources) => ({
+  const amounts = (kind: keyof Resources) => ({
     ...Object.fromEntries(Object.entries(defaults[kind] ?? {}).filter(([name]) => !(name in mentioned))),
     ...own[kind],
   });
-  return { ...own, requests: merged('requests'), limits: merged('limits') };
+  return { ...defaults, ...own, requests: amounts('requests'), limits: amounts('limits') };
 }
 
-function hasCheckpointLocation({ checkpoint: own }: Spec, { containers, volumes = [] }: PodSpec): boolean {
+function hasCheckpointLocation(
+  { checkpoint: own }: Spec,
+  { spec: { containers, volumes = [] } = {} }: Template,
+): boolean {
   return (
     own.directory !== checkpoint.shape.directory.parse(undefined) ||
     own.volumeClaimName !== undefined ||

@@ -158,7 +158,7 @@ export const trainingJobSpec = z
       .min(1)
       .optional()
       .describe(
-        'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.',
+        'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.',
       ),
     managedBy,
     scheduling,
@@ -210,6 +210,7 @@ const decimal = z.string().max(32).describe('A decimal number encoded as a strin
 /** The conditions that this release sets. */
 export type ConditionType =
   | 'Accepted'
+  | 'Admitted'
   | 'CheckpointOverdue'
   | 'CheckpointsPersistent'
   | 'DataPrepared'
@@ -247,7 +248,16 @@ const failure = z.object({
   time,
 });
 
-export const phases = ['Pending', 'Starting', 'Running', 'Restarting', 'Suspended', 'Succeeded', 'Failed'] as const;
+export const phases = [
+  'Pending',
+  'Queued',
+  'Starting',
+  'Running',
+  'Restarting',
+  'Suspended',
+  'Succeeded',
+  'Failed',
+] as const;
 export type Phase = (typeof phases)[number];
 
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
@@ -343,7 +353,7 @@ export const trainingJobStatus = z.object({
     ),
   conditions: z
     .array(condition)
-    .max(16)
+    .max(32)
     .optional()
     .meta({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': ['type'] }),
   startTime: time.optional(),

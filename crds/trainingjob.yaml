@@ -110,6 +110,16 @@ spec:
                       x-kubernetes-validations:
                         - rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))"
                           message: environment variables that start with HAYATE_ are reserved for the operator
+                        - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].readinessProbe)"
+                          message: "remove the readinessProbe of the first container: it must run Hayate's worker, which is ready once it trains"
+                        - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '/dev/termination-log'"
+                          message: "remove the terminationMessagePath of the first container: the worker writes to /dev/termination-log"
+                        - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].ports) || self.spec.containers[0].ports.all(p, !has(p.name) || !(p.name in ['control', 'metrics']))"
+                          message: the port names control and metrics of the first container are reserved; see communication.port
+                        - rule: "!has(self.spec) || (!has(self.spec.hostname) && !has(self.spec.subdomain))"
+                          message: "remove hostname and subdomain: workers find each other by the names that the operator gives them"
+                        - rule: "!has(self.metadata) || !has(self.metadata.labels) || ['app.kubernetes.io/name', 'app.kubernetes.io/instance', 'app.kubernetes.io/component', 'app.kubernetes.io/managed-by', 'hayate.dev/job', 'hayate.dev/attempt', 'hayate.dev/worker-index'].all(l, !(l in self.metadata.labels))"
+                          message: "these labels are reserved for the operator: app.kubernetes.io/name, app.kubernetes.io/instance, app.kubernetes.io/component, app.kubernetes.io/managed-by, hayate.dev/job, hayate.dev/attempt, hayate.dev/worker-index"
                       properties:
                         metadata:
                           type: object
@@ -177,6 +187,25 @@ spec:
                                           type: string
                                           maxLength: 32768
                                       x-kubernetes-preserve-unknown-fields: true
+                                  ports:
+                                    type: array
+                                    description: In the worker container, the names control and metrics are reserved.
+                                    maxItems: 64
+                                    items:
+                                      type: object
+                                      properties:
+                                        name:
+                                          type: string
+                                          maxLength: 15
+                                      x-kubernetes-preserve-unknown-fields: true
+                                  readinessProbe:
+                                    type: object
+                                    description: "Only for sidecars: the operator sets it in the worker container."
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  terminationMessagePath:
+                                    type: string
+                                    description: "Only for sidecars: the operator sets it in the worker container."
+                                    maxLength: 4096
                                   resources:
                                     type: object
                                     properties:
@@ -220,6 +249,14 @@ spec:
                                           x-kubernetes-preserve-unknown-fields: true
                                     x-kubernetes-preserve-unknown-fields: true
                                 x-kubernetes-preserve-unknown-fields: true
+                            hostname:
+                              type: string
+                              description: "Must not be set: the operator names the workers."
+                              maxLength: 63
+                            subdomain:
+                              type: string
+                              description: "Must not be set: the operator names the workers."
+                              maxLength: 63
                             restartPolicy:
                               type: string
                               description: "Must be Never: the operator replaces failed pods."
@@ -397,7 +434,7 @@ spec:
                       description: If true, a GPU job of several nodes fails at startup if NCCL falls back to TCP sockets. By default it trains, and gets the condition NetworkDegraded if its pods have an RDMA device. Has no effect on CPUs.
                     port:
                       type: integer
-                      description: Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports.
+                      description: Port for control messages (gRPC). CPU workers use the following ports for the all-reduce, one per process. GPU workers use NCCL, which chooses its own ports. With hostNetwork, metrics use port + processesPerWorker + 1 instead of 9464, and jobs on one node need ports that do not overlap.
                       default: 29600
                       minimum: 1024
                       maximum: 65000
@@ -626,7 +663,7 @@ spec:
                       format: int32
                 activeDeadlineSeconds:
                   type: integer
-                  description: The job fails this long after status.startTime, including scheduling and restarts. Suspending the job resets the timer.
+                  description: The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.
                   minimum: 1
                   maximum: 2147483647
                   format: int32
@@ -688,6 +725,7 @@ spec:
                   type: string
                   enum:
                     - Pending
+                    - Queued
                     - Starting
                     - Running
                     - Restarting
@@ -746,27 +784,15 @@ spec:
                           description: A claim that exists in each job's namespace.
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                    resources:
-                      type: object
-                      description: Requests and limits of the worker container, for each resource that a job does not mention.
-                      x-kubernetes-preserve-unknown-fields: true
-                    envFrom:
-                      type: array
-                      description: Sources of environment variables, such as a Secret with S3 credentials. A job's own take precedence.
-                      items:
-                        type: object
-                        x-kubernetes-preserve-unknown-fields: true
-                    tolerations:
-                      type: array
-                      description: Tolerations of jobs that set none.
-                      items:
-                        type: object
-                        x-kubernetes-preserve-unknown-fields: true
                     queueName:
                       type: string
                       description: Kueue LocalQueue of jobs that set none.
                       maxLength: 63
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                    template:
+                      type: object
+                      description: PodTemplateSpec that each job's workers.template is merged into. The first container is the worker.
+                      x-kubernetes-preserve-unknown-fields: true
                 restarts:
                   type: object
                   description: "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart."
@@ -1173,7 +1199,7 @@ spec:
                       type: boolean
                 conditions:
                   type: array
-                  maxItems: 16
+                  maxItems: 32
                   x-kubernetes-list-type: map
                   x-kubernetes-list-map-keys:
                     - type

@@ -9,6 +9,8 @@ export const configVariable = 'HAYATE_CONFIG';
 
 /** Port of /metrics, /status, /healthz and /readyz on every worker. */
 export const telemetryPort = 9464;
+/** Replaces {@link telemetryPort} on the host network. */
+export const metricsPortVariable = 'HAYATE_METRICS_PORT';
 
 /** Labels that the operator sets on the objects that it creates. */
 export const labels = {

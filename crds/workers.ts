@@ -12,6 +12,10 @@ const claims = z
   .max(64)
   .describe("Entries of the pod's resourceClaims that this container uses. A worker with claims runs on GPUs.");
 
+/** A field of the template that the operator sets itself. It is declared so that a rule can reject it. */
+const reserved = <T extends z.ZodType>(schema: T, note: string) => schema.optional().describe(note);
+const inSidecars = 'Only for sidecars: the operator sets it in the worker container.';
+
 const container = z.looseObject({
   name: z.string().min(1).max(63),
   image: z.string().max(512).optional().describe("Container image. Defaults to the operator's worker image."),
@@ -19,6 +23,13 @@ const container = z.looseObject({
   args: z.array(z.string().max(4096)).max(256).optional(),
   workingDir: z.string().max(4096).optional(),
   env: z.array(environmentVariable).max(256).optional(),
+  ports: z
+    .array(z.looseObject({ name: z.string().max(15).optional() }))
+    .max(64)
+    .optional()
+    .describe('In the worker container, the names control and metrics are reserved.'),
+  readinessProbe: reserved(z.looseObject({}), inSidecars),
+  terminationMessagePath: reserved(z.string().max(4096), inSidecars),
   resources: z.looseObject({ limits: limits.optional(), claims: claims.optional() }).optional(),
 });
 
@@ -32,6 +43,8 @@ const podTemplate = z.looseObject({
   spec: z
     .looseObject({
       containers: z.array(container).min(1).max(16).optional().describe('The first container is the worker.'),
+      hostname: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
+      subdomain: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
       restartPolicy: z.enum(['Never']).optional().describe('Must be Never: the operator replaces failed pods.'),
     })
     .optional(),
@@ -41,6 +54,50 @@ const reservedEnvironment = {
   rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))",
   message: 'environment variables that start with HAYATE_ are reserved for the operator',
 } satisfies CelRule;
+
+type Template = z.output<typeof podTemplate>;
+
+const ownLabels = [
+  ...['name', 'instance', 'component', 'managed-by'].map((name) => `app.kubernetes.io/${name}`),
+  ...['job', 'attempt', 'worker-index'].map((name) => `hayate.dev/${name}`),
+];
+const ownPorts = ['control', 'metrics'];
+const noWorker = '!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0';
+const celList = (items: string[]) => `[${items.map((item) => `'${item}'`).join(', ')}]`;
+
+/** Rejects the settings that the operator would otherwise have to replace. `holds` is the rule in TypeScript. */
+const templateRules: (CelRule & { holds: (template: Template) => boolean })[] = [
+  {
+    ...reservedEnvironment,
+    holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => name.startsWith('HAYATE_'))),
+  },
+  {
+    rule: `${noWorker} || !has(self.spec.containers[0].readinessProbe)`,
+    message:
+      "remove the readinessProbe of the first container: it must run Hayate's worker, which is ready once it trains",
+    holds: ({ spec }) => spec?.containers?.[0]?.readinessProbe === undefined,
+  },
+  {
+    rule: `${noWorker} || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '/dev/termination-log'`,
+    message: 'remove the terminationMessagePath of the first container: the worker writes to /dev/termination-log',
+    holds: ({ spec }) => [undefined, '/dev/termination-log'].includes(spec?.containers?.[0]?.terminationMessagePath),
+  },
+  {
+    rule: `${noWorker} || !has(self.spec.containers[0].ports) || self.spec.containers[0].ports.all(p, !has(p.name) || !(p.name in ${celList(ownPorts)}))`,
+    message: 'the port names control and metrics of the first container are reserved; see communication.port',
+    holds: ({ spec }) => !spec?.containers?.[0]?.ports?.some(({ name = '' }) => ownPorts.includes(name)),
+  },
+  {
+    rule: '!has(self.spec) || (!has(self.spec.hostname) && !has(self.spec.subdomain))',
+    message: 'remove hostname and subdomain: workers find each other by the names that the operator gives them',
+    holds: ({ spec }) => spec?.hostname === undefined && spec?.subdomain === undefined,
+  },
+  {
+    rule: `!has(self.metadata) || !has(self.metadata.labels) || ${celList(ownLabels)}.all(l, !(l in self.metadata.labels))`,
+    message: `these labels are reserved for the operator: ${ownLabels.join(', ')}`,
+    holds: ({ metadata }) => !ownLabels.some((label) => metadata?.labels?.[label] !== undefined),
+  },
+];
 
 const extendedResource = {
   rule: "self.resourceName == '' || self.resourceName.contains('/')",
@@ -68,11 +125,12 @@ export const workers = z
         'Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it. Workers with neither that limit nor resources.claims run on the CPU.',
       ),
     template: podTemplate
-      .refine((t) => !t.spec?.containers?.some((c) => c.env?.some((e) => e.name.startsWith('HAYATE_'))), {
-        message: reservedEnvironment.message,
+      .superRefine((template, context) => {
+        for (const { holds, message } of templateRules)
+          if (!holds(template)) context.addIssue({ code: 'custom', message });
       })
       .default({})
-      .meta(cel(reservedEnvironment))
+      .meta(cel(...templateRules.map(({ rule, message }) => ({ rule, message }))))
       .describe('PodTemplateSpec of a worker; the first container is the worker.'),
   })
   .refine((w) => !hasIdleGpus(w), { message: noIdleGpus.message, path: ['resourceName'] })

@@ -26,25 +26,34 @@ describe('readFlags', () => {
     assert.equal(leaseOf(['--namespace', 'team', '--lease-namespace', 'other'], env)?.namespace, 'other');
   });
 
+  const inPod = (spec: object) => ({ template: { spec } });
+  const inWorker = (container: object) => inPod({ containers: [container] });
+
   it('rejects job defaults that request GPUs or make jobs invalid', () => {
     const read = (defaults: object) => readInCluster([`--job-defaults=${JSON.stringify(defaults)}`]);
-    const jobDefaults = { resources: { requests: { cpu: 2 } }, checkpoint: { directory: 's3://models/all' } };
+    const jobDefaults = {
+      ...inWorker({ resources: { requests: { cpu: 2 } } }),
+      checkpoint: { directory: 's3://models/all' },
+    };
     assert.partialDeepStrictEqual(read(jobDefaults), { jobDefaults });
-    assert.throws(() => read({ resources: { limits: { 'nvidia.com/gpu': 1 } } }), /must not request GPUs/);
+    assert.throws(() => read(inWorker({ resources: { limits: { 'nvidia.com/gpu': 1 } } })), /must not request GPUs/);
     assert.throws(() => read({ checkpoint: { directory: 'gs://models' } }), /makes jobs invalid/);
   });
 
   it('rejects misspelled fields of job defaults', () => {
     const misspelled = [
       { checkpoint: { dir: 's3://models' } },
-      { resources: { request: { cpu: 2 } } },
-      { resources: { cpu: 2 } },
-      { resources: { requests: { memory: '8GB' } } },
-      { envFrom: [{ secretref: { name: 'a' } }] },
-      { envFrom: [{ secretRef: 'a' }] },
-      { envFrom: [{ prefix: 'A' }] },
-      { tolerations: [{ operator: 'Foo' }] },
-      { tolerations: [{ kye: 'gpu' }] },
+      ...[
+        { resources: { request: { cpu: 2 } } },
+        { resources: { cpu: 2 } },
+        { resources: { requests: { memory: '8GB' } } },
+        { envFrom: [{ secretref: { name: 'a' } }] },
+        { envFrom: [{ secretRef: 'a' }] },
+        { envFrom: [{ prefix: 'A' }] },
+        { envfrom: [] },
+        { readinessProbe: {} },
+      ].map(inWorker),
+      ...[{ tolerations: [{ operator: 'Foo' }] }, { tolerations: [{ kye: 'gpu' }] }, { nodeSelecter: {} }].map(inPod),
     ];
     for (const json of misspelled.map((defaults) => JSON.stringify(defaults)))
       assert.throws(() => readInCluster([`--job-defaults=${json}`]), /--job-defaults/, json);

@@ -1,10 +1,13 @@
+import { isDeepStrictEqual } from 'node:util';
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
 import {
   type NetworkPolicy,
+  type Node,
   networkPolicyResource,
+  nodeResource,
   type Pod,
   podResource,
   type Service,
@@ -12,22 +15,23 @@ import {
 } from './kube/core.ts';
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
+import { type KueueCaches, kueueResources } from './kube/kueue.ts';
 import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
 import { OptionalApi } from './kube/optional-api.ts';
 import { Reflector, type ReflectorOptions } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
+import type { Change } from './kube/store.ts';
 import type { OperatorMetrics } from './metrics.ts';
 import { describeApiError } from './preflight.ts';
 import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
-import { kueue } from './trainingjob/gang/kueue.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 import { shortageIndex } from './trainingjob/gang/waiting-jobs.ts';
 import { namespaceJobsOf } from './trainingjob/namespace-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
-import { wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
+import { wakeHolders, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
 export interface ControllerOptions {
@@ -73,7 +77,7 @@ export function jobController(options: ControllerOptions): Controller {
   const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
   const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...owned });
   const reflectors = [jobs, pods, services, policies];
-  const gangs = gangIntegrations(options, jobs, (key) => runner.queue.add(key));
+  const { gangs, kueue, nodes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
   let clusterUid: string | undefined;
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
@@ -94,7 +98,7 @@ export function jobController(options: ControllerOptions): Controller {
     concurrency,
     observer: metrics.observer(name, failed),
     reconcile: unlessForeign(options, {
-      caches: { jobs: jobs.store, pods: pods.store, services: services.store, networkPolicies: policies.store },
+      caches: { jobs: jobs.store, pods: pods.store, services: services.store, networkPolicies: policies.store, nodes },
       reports,
       api: client,
       events: new EventRecorder({
@@ -106,6 +110,7 @@ export function jobController(options: ControllerOptions): Controller {
       clock,
       settings: {
         gangs,
+        kueue,
         workerImage,
         gpuWorkerImage,
         hasSharedVolume,
@@ -151,7 +156,7 @@ export function jobController(options: ControllerOptions): Controller {
         reflector.start();
         await reflector.waitForSync();
       }
-      await Promise.all(gangs.map(({ api }) => api.start()));
+      await Promise.all(apis.map((api) => api.start()));
       clusterUid = await uidOfCluster(client);
       if (isClosed) return;
       runner.start();
@@ -161,25 +166,58 @@ export function jobController(options: ControllerOptions): Controller {
       isClosed = true;
       cancelResync();
       reports.close();
-      await Promise.all([runner, ...reflectors, ...gangs.map(({ api }) => api)].map((part) => part.close()));
+      await Promise.all([runner, ...reflectors, ...apis].map((part) => part.close()));
     },
   };
 }
 
-/** Watches the APIs of Kueue and the selected gang scheduler, and requeues the jobs that a change may unblock. */
-function gangIntegrations(options: ControllerOptions, jobs: Reflector<StoredJob>, requeue: (key: string) => void) {
+/** Watches nodes, Kueue and the selected gang scheduler, and requeues the jobs that a change may unblock. */
+function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, requeue: (key: string) => void) {
   const { client, namespace, clock, random, log, gangScheduler } = options;
-  const onChange = (object?: KubeObject) => {
-    const owner = object && jobKeyOf(object);
-    for (const key of owner === undefined ? jobs.store.list().map(keyOf) : [owner]) requeue(key);
+  const apis: Pick<OptionalApi, 'start' | 'close'>[] = [];
+  if (gangScheduler === undefined) return { apis, gangs: [] };
+  const onChange = (change?: Change<KubeObject>) => {
+    const owner = change && jobKeyOf(change.object);
+    if (owner !== undefined) requeue(owner);
+    else if (change?.kind !== 'update') for (const job of jobs.store.list()) requeue(keyOf(job));
   };
-  return (gangScheduler === undefined ? [] : [kueue, ...podGroupSchedulers[gangScheduler]]).map((scheduler) => {
-    const { resource } = scheduler;
+  const watch = <T extends KubeObject>(
+    resource: Resource,
+    scope: Partial<ReflectorOptions<T>> = {},
+    handler: (change?: Change<T>) => void = onChange,
+  ) => {
     const onError = (error: unknown) => log.debug({ err: error }, `watching ${resource.plural} failed`);
-    const owned = scheduler.podGroup && { labelSelector: `${managedBy.label}=${managedBy.value}` };
-    const api = new OptionalApi({ client, namespace, clock, random, resource, onError, ...owned }, onChange);
-    return { scheduler, api };
+    const api = new OptionalApi<T>(
+      { client, namespace: undefined, clock, random, resource, onError, ...scope },
+      handler,
+    );
+    apis.push(api);
+    return api;
+  };
+  const owned = { namespace, labelSelector: `${managedBy.label}=${managedBy.value}` };
+  const kueue: KueueCaches = {
+    workloads: watch(kueueResources.workloads, owned),
+    localQueues: watch(kueueResources.localQueues, { namespace }),
+    flavors: watch(kueueResources.flavors),
+    workloadPriorityClasses: watch(kueueResources.workloadPriorityClasses),
+    priorityClasses: watch(kueueResources.priorityClasses),
+  };
+  const gangs = podGroupSchedulers[gangScheduler].map((scheduler) => ({
+    scheduler,
+    api: watch(scheduler.resource, owned),
+  }));
+  const nodes = watch<Node>(nodeResource, { trim: trimNode }, (change) => {
+    const factsOf = ({ metadata, spec, status }: Node) => [metadata.labels, spec, status];
+    if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
+    // The first list reports every node.
+    if (nodes.synced) wakeHolders(jobs, { add: requeue });
   });
+  return { apis, gangs, kueue, nodes };
+}
+
+/** Keeps only what decides whether a pod fits. A Node's list of images alone can take tens of kilobytes. */
+function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
+  return { metadata: { name, uid, resourceVersion, labels }, spec, status: { allocatable: status?.allocatable } };
 }
 
 function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts): Reconcile {
@@ -200,7 +238,7 @@ function jobKeyOf(object: KubeObject): string | undefined {
   return owner?.kind === 'TrainingJob' ? `${object.metadata.namespace ?? ''}/${owner.name}` : undefined;
 }
 
-function reflectorOptions(options: ControllerOptions, resource: Resource): ReflectorOptions<KubeObject> {
+function reflectorOptions(options: ControllerOptions, resource: Resource): Omit<ReflectorOptions<KubeObject>, 'trim'> {
   const { client, namespace, clock, random, log, metrics, problems } = options;
   const source = `watching ${resource.plural}`;
   let failures = 0;

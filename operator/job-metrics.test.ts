@@ -73,13 +73,14 @@ describe('job metrics', () => {
     assert.deepEqual(await values('waiting_seconds'), { '': 3 });
   });
 
-  it('count restarts and report the time, rank and cause of each failure', async () => {
+  it('count restarts and report the time, rank, node and cause of each failure', async () => {
     startAll();
     assert.deepEqual(await values('restarts_total'), { '': 0 });
+    world.pod('vgg-w1-a1').spec.nodeName = 'gpu-7';
     world.terminate('vgg-w1-a1', 137);
     world.reconcile();
     assert.deepEqual(await values('restarts_total'), { '': 1 });
-    const labels = 'attempt="1",cause="killed",rank="1"';
+    const labels = 'attempt="1",cause="killed",rank="1",node="gpu-7"';
     assert.deepEqual(await values('failure_timestamp_seconds'), { [labels]: world.nowMs / 1000 });
     assert.deepEqual(await phase(), ['phase="Restarting"']);
   });

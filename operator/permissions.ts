@@ -84,27 +84,44 @@ export const permissions: readonly Permission[] = [
   },
 ];
 
-/** Permissions on APIs that a cluster need not serve, by API version. The operator starts without them. */
-export const gangPermissions: Readonly<Record<string, Permission>> = {
-  'kueue.x-k8s.io/v1beta2': {
-    group: 'kueue.x-k8s.io',
-    resource: 'localqueues',
-    verbs: ['list', 'watch'],
-    scope: 'jobs',
-    purpose: 'report an unknown Kueue queue',
-  },
-  'scheduling.k8s.io/v1alpha2': {
-    group: 'scheduling.k8s.io',
-    resource: 'podgroups',
-    verbs: ['list', 'watch', 'create'],
-    scope: 'jobs',
-    purpose: 'native gang scheduling; only with gangScheduler=auto',
-  },
-  'scheduling.volcano.sh/v1beta1': {
-    group: 'scheduling.volcano.sh',
-    resource: 'podgroups',
-    verbs: ['list', 'watch', 'create'],
-    scope: 'jobs',
-    purpose: 'gang scheduling by Volcano; only with gangScheduler=volcano',
-  },
-};
+const inKueue = { group: 'kueue.x-k8s.io', scope: 'jobs' } as const;
+const readOnly = { verbs: ['list', 'watch'], scope: 'cluster' } as const;
+
+/** Permissions for queueing and gang scheduling, by feature. The operator starts without them. */
+export const schedulingPermissions = {
+  kueue: [
+    {
+      ...inKueue,
+      resource: 'workloads',
+      verbs: ['list', 'watch', 'create', 'patch', 'delete'],
+      purpose: 'queue a job with Kueue',
+    },
+    { ...inKueue, resource: 'workloads/status', verbs: ['patch'], purpose: 'report readiness and release quota' },
+    { ...inKueue, resource: 'localqueues', verbs: ['list', 'watch'], purpose: 'find the queue of a job' },
+    { group: '', resource: 'pods', verbs: ['patch'], scope: 'jobs', purpose: "remove Kueue's scheduling gates" },
+  ],
+  clusterReader: [
+    { ...inKueue, ...readOnly, resource: 'resourceflavors', purpose: 'run workers on the nodes that Kueue assigned' },
+    { ...inKueue, ...readOnly, resource: 'workloadpriorityclasses', purpose: 'set the priority of a Workload' },
+    { group: 'scheduling.k8s.io', ...readOnly, resource: 'priorityclasses', purpose: 'set the priority of a Workload' },
+    { group: '', ...readOnly, resource: 'nodes', purpose: 'tell whether two jobs compete for the same nodes' },
+  ],
+  native: [
+    {
+      group: 'scheduling.k8s.io',
+      resource: 'podgroups',
+      verbs: ['list', 'watch', 'create'],
+      scope: 'jobs',
+      purpose: 'native gang scheduling; only with gangScheduler=auto',
+    },
+  ],
+  volcano: [
+    {
+      group: 'scheduling.volcano.sh',
+      resource: 'podgroups',
+      verbs: ['list', 'watch', 'create'],
+      scope: 'jobs',
+      purpose: 'gang scheduling by Volcano; only with gangScheduler=volcano',
+    },
+  ],
+} satisfies Record<string, Permission[]>;

@@ -1,5 +1,6 @@
 # Alerts. docs/guides/runbook.md has a section for each.
-# Prometheus can read this file as it is; the chart also uses it as the `spec` of a PrometheusRule.
+# Prometheus can read this file as it is; the chart also uses it as the `spec` of a PrometheusRule, and adds
+# the runbook to each alert.
 groups:
   - name: hayate
     rules:
@@ -13,7 +14,6 @@ groups:
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has failed."
           description: "It will not be restarted automatically."
-          runbook_url: docs/guides/runbook.md#hayatejobfailed
 
       - alert: HayateJobStalled
         expr: |
@@ -26,7 +26,6 @@ groups:
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has stalled."
           description: "All workers are running, but no step has completed for {{ $value | humanizeDuration }}."
-          runbook_url: docs/guides/runbook.md#hayatejobstalled
 
       - alert: HayateCheckpointOverdue
         expr: |
@@ -38,7 +37,6 @@ groups:
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is not saving checkpoints."
           description: "A restart loses all steps since the last checkpoint that was written."
-          runbook_url: docs/guides/runbook.md#hayatecheckpointoverdue
 
       - alert: HayateJobRestartingFrequently
         # Prometheus extrapolates, so three restarts may be 2.99.
@@ -48,7 +46,6 @@ groups:
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is restarting frequently."
           description: 'It has restarted {{ $value | printf "%.0f" }} times in the last hour.'
-          runbook_url: docs/guides/runbook.md#hayatejobrestartingfrequently
 
       - alert: HayateJobCommunicationBound
         expr: |
@@ -60,7 +57,6 @@ groups:
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is communication-bound."
           description: "Its workers spend {{ $value | humanizePercentage }} of their time waiting for the all-reduce."
-          runbook_url: docs/guides/runbook.md#hayatejobcommunicationbound
 
       - alert: HayateMemoryAbovePlan
         # The GPU allocator also holds library workspaces, so up to 10% above the plan is normal.
@@ -75,7 +71,6 @@ groups:
         annotations:
           summary: "Rank {{ $labels.rank }} of training job {{ $labels.namespace }}/{{ $labels.job_name }} uses more memory than planned."
           description: "Its peak of {{ $value | humanize1024 }}B exceeds the memory plan, so the job may run out of memory."
-          runbook_url: docs/guides/runbook.md#hayatememoryaboveplan
 
       - alert: HayateNoLeader
         expr: max by (namespace) (hayate_leader) == 0 or absent(hayate_leader)
@@ -85,4 +80,3 @@ groups:
         annotations:
           summary: "The Hayate operator has no leader."
           description: "Running jobs continue, but no job is started, restarted or cleaned up."
-          runbook_url: docs/guides/runbook.md#hayatenoleader

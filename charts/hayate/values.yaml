@@ -28,7 +28,7 @@ scope: cluster
 # Jobs select Kueue independently, with scheduling.queueName.
 gangScheduler: auto
 
-# Defaults for all jobs: checkpoint, resources, envFrom, tolerations and queueName.
+# Defaults for all jobs: checkpoint, queueName and a pod template.
 # A job keeps the defaults that it was created with.
 jobDefaults: {}
 
@@ -64,6 +64,10 @@ monitoring:
   # Labels by which your Prometheus selects monitors and rules.
   # For kube-prometheus-stack this is usually release: NAME-OF-ITS-RELEASE.
   labels: {}
+  # URL of the runbook page, to which alerts link in runbook_url.
+  # A release from GitHub sets it.
+  # If empty, each alert contains its section in the annotation runbook instead.
+  runbookUrl: ""
   # Namespace in which Prometheus runs.
   # The network policies allow it to scrape metrics.
   namespace: monitoring

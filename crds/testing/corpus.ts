@@ -372,11 +372,14 @@ export const invalidSamples: readonly Sample[] = [
   { what: 'an overlong name', manifest: manifest({ metadata: { name: 'a'.repeat(46) } }), field: 'metadata.name' },
   { what: 'a name with a dot', manifest: manifest({ metadata: { name: 'a.b' } }), field: 'metadata.name' },
   { what: 'a name that starts with a digit', manifest: manifest({ metadata: { name: '1a' } }), field: 'metadata.name' },
-  {
-    what: 'a reserved environment variable',
-    manifest: container({ env: [{ name: 'HAYATE_CONFIG', value: 'x' }] }),
-    field: 'spec.workers.template',
-  },
+  ...Object.entries({
+    'a reserved environment variable': container({ env: [{ name: 'HAYATE_CONFIG', value: 'x' }] }),
+    'a readiness probe': container({ readinessProbe: { exec: { command: ['true'] } } }),
+    'a termination message path': container({ terminationMessagePath: '/tmp/end' }),
+    'a reserved port name': container({ ports: [{ name: 'metrics', containerPort: 80 }] }),
+    'a hostname': spec({ workers: { template: { spec: { hostname: 'mine' } } } }),
+    'a reserved label': spec({ workers: { template: { metadata: { labels: { 'hayate.dev/job': 'other' } } } } }),
+  }).map(([what, invalid]) => ({ what, manifest: invalid, field: 'spec.workers.template' })),
   {
     what: 'a container without a name',
     manifest: container({ name: undefined }),

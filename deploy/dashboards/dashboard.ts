@@ -26,6 +26,13 @@ export function emptyDashboard(
     .withVariable(new dashboard.DatasourceVariableBuilder('datasource').label('Data source').type('prometheus'));
 }
 
+/** The SDK puts links and annotations into Grafana's collapsed controls menu, and has no value for the toolbar. */
+export function dashboardJson(builder: dashboard.DashboardBuilder): string {
+  const visible = (key: string, value: unknown) =>
+    key === 'placement' && value === 'inControlsMenu' ? undefined : value;
+  return `${JSON.stringify(builder.build(), visible, 2)}\n`;
+}
+
 /** A drop-down variable. With `multi`, several values can be selected, and the default is All. */
 export function queryVariable(
   name: string,

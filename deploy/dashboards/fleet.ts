@@ -7,6 +7,7 @@ const selector = 'namespace=~"$namespace"';
 /** Each phase has the same colour in every panel. */
 const phaseColors = {
   Pending: 'yellow',
+  Queued: 'yellow',
   Starting: 'blue',
   Running: 'green',
   Restarting: 'orange',
@@ -16,6 +17,18 @@ const phaseColors = {
 };
 
 const ofJob = 'max by (namespace, job_name)';
+
+const gpus = `${ofJob} (hayate_job_gpus{${selector}})`;
+const isRunning = `${ofJob} (hayate_job_phase{${selector}, phase="Running"})`;
+
+/** Seconds that jobs spent in `states` within the selected time range. */
+const secondsIn = (states: string) => {
+  const series = `hayate_job_state_seconds{${selector}, state=~"${states}"}`;
+  return `sum(max by (namespace, job_name, state) (max_over_time(${series}[$__range]) - min_over_time(${series}[$__range])))`;
+};
+
+const failuresBy = (label: string) =>
+  `count by (${label}) (max by (namespace, job_name, attempt, ${label}) (last_over_time(hayate_job_failure_timestamp_seconds{${selector}}[$__range])) > \${__from:date:seconds})`;
 
 /** Overview of all jobs, for cluster administrators. */
 export function fleet(): DashboardBuilder {
@@ -27,7 +40,18 @@ export function fleet(): DashboardBuilder {
         description: 'Current number of jobs in each phase. Run `kubectl describe tj NAME` to see why a job failed.',
         queries: { '{{phase}}': `sum by (phase) (hayate_job_phase{${selector}}) > 0` },
         colors: phaseColors,
-        width: 12,
+        width: 9,
+      }),
+    )
+    .withPanel(
+      statPanel({
+        title: 'Goodput',
+        description:
+          'Fraction of the time in which jobs were training, of the time in which they were starting, training or recovering, in the selected time range. Time in a queue does not count. If it is low, see the failures below.',
+        queries: { goodput: `${secondsIn('Training')} / (${secondsIn('Starting|Training|Recovering')} > 0)` },
+        unit: 'percentunit',
+        decimals: 0,
+        width: 3,
       }),
     )
     .withPanel(
@@ -63,14 +87,14 @@ export function fleet(): DashboardBuilder {
       timeSeriesPanel({
         title: 'Active jobs',
         description:
-          'Unfinished jobs by phase. Most should be Running. Many Pending or Starting jobs indicate insufficient cluster capacity. Many Restarting jobs indicate repeated worker failures.',
+          'Unfinished jobs by phase. Most should be Running. Many Queued, Pending or Starting jobs indicate insufficient cluster capacity. Many Restarting jobs indicate repeated worker failures.',
         queries: {
           '{{phase}}': `sum by (phase) (hayate_job_phase{${selector}, phase!~"Succeeded|Failed"})`,
         },
         colors: phaseColors,
         stacked: true,
         decimals: 0,
-        width: 12,
+        width: 8,
       }),
     )
     .withPanel(
@@ -81,7 +105,18 @@ export function fleet(): DashboardBuilder {
         queries: { '{{namespace}}': `sum by (namespace) (hayate_job_gpus{${selector}})` },
         stacked: true,
         decimals: 0,
-        width: 12,
+        width: 8,
+      }),
+    )
+    .withPanel(
+      timeSeriesPanel({
+        title: 'GPUs held while not training',
+        description:
+          'GPUs allocated to jobs that are starting, recovering or waiting for their other workers. Short peaks are normal. If it stays high, find the jobs in the table below.',
+        queries: { '{{namespace}}': `sum by (namespace) (${gpus} * (1 - ${isRunning}))` },
+        stacked: true,
+        decimals: 0,
+        width: 8,
       }),
     )
     .withPanel(
@@ -89,10 +124,17 @@ export function fleet(): DashboardBuilder {
         title: 'Failures by cause',
         description:
           'Failures in the selected time range. `evicted` and `podDeleted` are caused by the cluster, `killed` usually by the OOM killer, and `program` and `configuration` by the job. See docs/concepts/failure-model.md for all causes.',
-        queries: {
-          '{{cause}}': `count by (cause) (max by (namespace, job_name, attempt, cause) (last_over_time(hayate_job_failure_timestamp_seconds{${selector}}[$__range])) > \${__from:date:seconds})`,
-        },
-        width: 12,
+        queries: { '{{cause}}': failuresBy('cause') },
+        width: 8,
+      }),
+    )
+    .withPanel(
+      barGaugePanel({
+        title: 'Failures by node',
+        description:
+          'Node of the worker that failed first, in the selected time range. A job avoids a faulty node only for itself, so cordon a node that stands out and have it checked.',
+        queries: { '{{node}}': failuresBy('node') },
+        width: 8,
       }),
     )
     .withPanel(
@@ -103,7 +145,7 @@ export function fleet(): DashboardBuilder {
           '{{namespace}}': `sum by (namespace) (increase(hayate_job_gpu_seconds_total{${selector}}[$__range])) / 3600`,
         },
         decimals: 1,
-        width: 12,
+        width: 8,
       }),
     )
     .withPanel(
@@ -115,7 +157,7 @@ export function fleet(): DashboardBuilder {
           done: `${ofJob} (hayate_job_step{${selector}} / hayate_job_steps)`,
           restarts: `${ofJob} (hayate_job_restarts_total{${selector}})`,
           waiting: `${ofJob} (hayate_job_waiting_seconds{${selector}})`,
-          gpus: `${ofJob} (hayate_job_gpus{${selector}})`,
+          gpus,
           loss: `${ofJob} (hayate_job_loss{${selector}})`,
         },
         transformations: [{ id: 'merge', options: {} }],

@@ -41,7 +41,7 @@ function progress() {
     statPanel({
       title: 'Phase',
       description:
-        'Running: the job is training. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again.',
+        'Running: the job is training. Queued: Kueue has not admitted it. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again.',
       queries: { '{{phase}}': `max by (phase) (hayate_job_phase{${selector}}) == 1` },
       legendOnly: true,
       width: 4,
@@ -110,12 +110,13 @@ function speed() {
     timeSeriesPanel({
       title: 'Step time',
       description:
-        'Mean across workers. Exposed communication is all-reduce time that does not overlap with compute. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
+        'Mean across workers. Data wait is time without a batch, and should be near 0. Exposed communication is all-reduce time that does not overlap with compute. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
       queries: {
-        compute: `${perStep('hayate_step_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
+        compute: `${perStep('hayate_step_seconds')} - ${perStep('hayate_data_wait_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
+        'data wait': perStep('hayate_data_wait_seconds'),
         'exposed communication': perStep('hayate_exposed_communication_seconds'),
       },
-      colors: { compute: 'blue', 'exposed communication': 'orange' },
+      colors: { compute: 'blue', 'data wait': 'purple', 'exposed communication': 'orange' },
       unit: 's',
       stacked: true,
       width: 12,

@@ -16,6 +16,9 @@ export async function packageChart({ helm }: Tools, registry: string, directory:
   cpSync(path.join(root, 'LICENSE'), path.join(staged, 'LICENSE'));
   const values = parseDocument(readFileSync(path.join(staged, 'values.yaml'), 'utf8'));
   values.setIn(['images', 'registry'], registry);
+  const { GITHUB_SERVER_URL: server, GITHUB_REPOSITORY: repository } = process.env;
+  if (server && repository)
+    values.setIn(['monitoring', 'runbookUrl'], `${server}/${repository}/blob/v${version}/docs/guides/runbook.md`);
   writeFileSync(path.join(staged, 'values.yaml'), values.toString({ lineWidth: 0 }));
   await run([helm, 'package', staged, '--destination', staged], 'the chart could not be packaged', true);
   // Helm's name for the archive is also that of the npm tarball.

@@ -48,11 +48,18 @@ export default defineConfig({
       { text: 'Tutorials', items: pages('tutorials/first-model', 'tutorials/*') },
       {
         text: 'Training guides',
-        items: pages('guides/programs', 'guides/!(install|company-networks|images|monitoring|security|runbook)'),
+        items: pages(
+          'guides/programs',
+          'guides/!(install|scheduling|company-networks|images|monitoring|security|runbook)',
+        ),
       },
       {
         text: 'Administration guides',
-        items: pages('guides/install', 'guides/{company-networks,images,monitoring,security,runbook}'),
+        items: pages(
+          'guides/install',
+          'guides/scheduling',
+          'guides/{company-networks,images,monitoring,security,runbook}',
+        ),
       },
       { text: 'Concepts', items: pages('architecture', 'concepts/*', 'benchmarks') },
       { text: 'Reference', items: pages('reference/*') },

@@ -1,7 +1,8 @@
-import type { V1Container, V1PodSpec, V1ServiceSpec, V1Volume } from '@kubernetes/client-node';
+import type { V1Container, V1NodeSpec, V1PodSpec, V1ServiceSpec, V1Volume } from '@kubernetes/client-node';
 import type { KubeObject, Resource } from './object.ts';
 
 export const podResource: Resource = { group: '', version: 'v1', plural: 'pods' };
+export const nodeResource: Resource = { group: '', version: 'v1', plural: 'nodes' };
 export const serviceResource: Resource = { group: '', version: 'v1', plural: 'services' };
 export const secretResource: Resource = { group: '', version: 'v1', plural: 'secrets' };
 export const networkPolicyResource: Resource = { group: 'networking.k8s.io', version: 'v1', plural: 'networkpolicies' };
@@ -56,6 +57,11 @@ export interface Pod extends KubeObject {
     initContainerStatuses?: ContainerStatus[];
     containerStatuses?: ContainerStatus[];
   };
+}
+
+export interface Node extends KubeObject {
+  spec?: Pick<Plain<V1NodeSpec>, 'taints' | 'unschedulable'> | undefined;
+  status?: { allocatable?: Record<string, string> | undefined };
 }
 
 export interface Service extends KubeObject {

@@ -1,24 +1,24 @@
 import { ApiError } from './errors.ts';
 import type { KubeObject } from './object.ts';
 import { Reflector, type ReflectorOptions } from './reflector.ts';
-import type { Cache } from './store.ts';
+import type { Cache, Change } from './store.ts';
 
 type Availability = 'served' | 'missing' | 'forbidden';
 
 /** Objects of an API that a cluster need not serve. `store` is current only while the API is served. */
-export interface OptionalCache {
+export interface OptionalCache<T extends KubeObject = KubeObject> {
   readonly availability: Availability;
-  readonly store: Cache<KubeObject>;
+  readonly store: Cache<T>;
 }
 
 /** Watches an API that may be installed or removed at any time. The reflector's retries serve as discovery. */
-export class OptionalApi implements OptionalCache {
-  readonly #reflector: Reflector<KubeObject>;
+export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalCache<T> {
+  readonly #reflector: Reflector<T>;
   readonly #responded = Promise.withResolvers<void>();
   #availability: Availability = 'missing';
 
-  /** `onChange` receives each added or deleted object, and no argument if the availability has changed. */
-  constructor(options: Omit<ReflectorOptions<KubeObject>, 'onResponse'>, onChange: (object?: KubeObject) => void) {
+  /** `onChange` receives each change of an object, and no argument if the availability has changed. */
+  constructor(options: Omit<ReflectorOptions<T>, 'onResponse'>, onChange: (change?: Change<T>) => void) {
     const set = (availability: Availability) => {
       const hasChanged = availability !== this.#availability;
       this.#availability = availability;
@@ -35,16 +35,18 @@ export class OptionalApi implements OptionalCache {
         this.#responded.resolve();
       },
     });
-    this.#reflector.onChange(({ kind, object }) => {
-      if (kind !== 'update') onChange(object);
-    });
+    this.#reflector.onChange(onChange);
   }
 
   get availability(): Availability {
     return this.#availability;
   }
 
-  get store(): Cache<KubeObject> {
+  get synced(): boolean {
+    return this.#reflector.synced;
+  }
+
+  get store(): Cache<T> {
     return this.#reflector.store;
   }
 

@@ -11,6 +11,8 @@ export interface ReflectorOptions<T extends KubeObject> {
   namespace: string | undefined;
   labelSelector?: string;
   indexOf?: (object: T) => string | undefined;
+  /** Drops the fields that no reader needs, before an object is stored. */
+  trim?: (object: T) => T;
   clock: Clock;
   random: () => number;
   /** Metrics hook, called for every list, watch and 410. */
@@ -128,7 +130,7 @@ export class Reflector<T extends KubeObject> {
         continueToken,
         signal: this.#stop.signal,
       });
-      for (const object of page.items) objects.push(stripManagedFields(object));
+      for (const object of page.items) objects.push(this.#trim(object));
       ({ continueToken, resourceVersion } = page);
     } while (continueToken !== undefined);
     this.#options.onResponse?.();
@@ -154,12 +156,16 @@ export class Reflector<T extends KubeObject> {
       signal: this.#stop.signal,
     });
     for await (const event of events) {
-      if (event.type === 'DELETED') this.#emit(this.store.remove(stripManagedFields(event.object)));
-      else if (event.type !== 'BOOKMARK') this.#emit(this.store.put(stripManagedFields(event.object)));
+      if (event.type === 'DELETED') this.#emit(this.store.remove(this.#trim(event.object)));
+      else if (event.type !== 'BOOKMARK') this.#emit(this.store.put(this.#trim(event.object)));
       const version = event.object.metadata.resourceVersion;
       if (version !== undefined) this.#step({ kind: 'advanced', resourceVersion: version });
     }
     this.#step({ kind: 'ended', watchedMs: clock.monotonicMs() - startedMs });
+  }
+
+  #trim(object: T): T {
+    return (this.#options.trim ?? stripManagedFields)(object);
   }
 
   #report(error: unknown): void {

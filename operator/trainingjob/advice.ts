@@ -29,7 +29,12 @@ const known: readonly (readonly [RegExp, string])[] = [
     /Insufficient \S*(?:gpu|mig-)/,
     'no node has enough free GPUs: wait for other jobs, add nodes, or check that the device plugin runs (kubectl describe nodes)',
   ],
-  [/non-empty scheduling gates/, 'a queue has not admitted the pod yet; for Kueue, see kubectl describe workloads'],
+  [
+    /non-empty scheduling gates/,
+    'a queue has not released the pod yet; for Kueue, see kubectl describe workloads.kueue.x-k8s.io',
+  ],
+  [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
+  [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
   [/untolerated taint/, 'add a toleration for the taint to workers.template, if the job may run there'],
   [/node affinity\/selector/, 'correct nodeSelector or affinity in workers.template, or label the nodes'],
 ];

@@ -9,7 +9,7 @@ const maxBatchSize = 16;
 export const maxActionsPerReconcile = 128;
 
 /**
- * Splits the actions of one reconcile into batches of concurrent requests. Consecutive pod creations or deletions use
+ * Splits the actions of one reconcile into batches of concurrent requests. Consecutive writes to pods use
  * the Job controller's slow start: batch sizes double from 1, so that an invalid template or an exhausted quota costs
  * one request instead of one per pod. Any other action is a batch of its own.
  */
@@ -18,7 +18,7 @@ export function slowStartBatches(actions: readonly Action[]): Action[][] {
   let batch: Action[] = [];
   let size = 1;
   for (const action of actions.slice(0, maxActionsPerReconcile)) {
-    const continues = action.kind === batch[0]?.kind && (action.kind === 'createPod' || action.kind === 'deletePod');
+    const continues = action.kind === batch[0]?.kind && action.kind.endsWith('Pod');
     if (!continues || batch.length === size) {
       size = continues ? Math.min(2 * size, maxBatchSize) : 1;
       batch = [];

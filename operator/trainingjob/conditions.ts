@@ -16,6 +16,10 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
+export function isBetweenAttempts(status: TrainingJobStatus): boolean {
+  return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
+}
+
 /** A desired condition. {@link withConditions} adds the transition time and generation. */
 export interface DesiredCondition {
   type: ConditionType;
@@ -40,6 +44,7 @@ const maxMessageLength = 2048;
 /** Conditions that are informative when false, since they explain a blocked job or a risk. */
 const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
   'Accepted',
+  'Admitted',
   'CheckpointsPersistent',
   'InitialWeightsMatched',
   'Running',
@@ -81,6 +86,7 @@ function phaseOf(status: TrainingJobStatus): Phase {
   if (isTrue(status, 'Failed')) return 'Failed';
   if (isTrue(status, 'Succeeded')) return 'Succeeded';
   if (isTrue(status, 'Suspended')) return 'Suspended';
+  if (conditionOf(status, 'Admitted')?.status === 'False') return 'Queued';
   if (isTrue(status, 'Running')) return 'Running';
   if (isTrue(status, 'Restarting')) return 'Restarting';
   return (status.attempt ?? 0) > 0 ? 'Starting' : 'Pending';

@@ -4,6 +4,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { NamespaceJobs } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
+import type { KueueCaches, Workload } from '../kube/kueue.ts';
 import type { KubeObject, Resource } from '../kube/object.ts';
 import type { Job } from './desired/labels.ts';
 import type { GangIntegration } from './gang/scheduler.ts';
@@ -17,7 +18,11 @@ export type Action =
   | { kind: 'patchNetworkPolicy'; name: string; patch: object }
   | { kind: 'createPodGroup'; resource: Resource; podGroup: KubeObject }
   | { kind: 'createPod'; pod: Pod }
+  | { kind: 'patchPod'; name: string; patch: object }
   | DeletePod
+  | { kind: 'createWorkload'; workload: Workload }
+  | { kind: 'patchWorkload'; name: string; patch: object; subresource?: 'status' }
+  | { kind: 'deleteWorkload'; name: string; uid: string }
   | { kind: 'deleteJob'; name: string; uid: string };
 
 /** Where rank 0 of the running attempt reports its progress. */
@@ -56,6 +61,8 @@ export interface PlanSettings {
   serviceAccount?: string | undefined;
   jobDefaults?: JobDefaults | undefined;
   gangs?: readonly GangIntegration[];
+  /** Undefined on a local cluster, which ignores queues. */
+  kueue?: KueueCaches | undefined;
   /** Default worker image. */
   workerImage: string;
   /** Default image for GPU workers. Falls back to `workerImage`. */

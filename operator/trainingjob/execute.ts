@@ -2,6 +2,7 @@ import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
 import type { KubeClient } from '../kube/client.ts';
 import { networkPolicyResource, podResource, serviceResource } from '../kube/core.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from '../kube/errors.ts';
+import { kueueResources } from '../kube/kueue.ts';
 import { controllerOf, type KubeObject, type Resource } from '../kube/object.ts';
 import { slowStartBatches } from './batches.ts';
 import type { Action } from './decision.ts';
@@ -42,11 +43,15 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
     case 'createPod':
       return create(podResource, action.pod, api);
     case 'createPodGroup':
-      // The name is derived from the job's UID, so an existing PodGroup is its own.
-      await api.create(action.resource, action.podGroup).catch((error: unknown) => {
-        if (!isAlreadyExists(error)) throw error;
-      });
-      return;
+      return createOnce(action.resource, action.podGroup, api);
+    case 'createWorkload':
+      return createOnce(kueueResources.workloads, action.workload, api);
+    case 'patchWorkload':
+      return patchIfCurrent(kueueResources.workloads, namespace, action, api);
+    case 'deleteWorkload':
+      return remove(kueueResources.workloads, namespace, action, api);
+    case 'patchPod':
+      return patchIfCurrent(podResource, namespace, action, api);
     case 'patchService':
       await api.mergePatch(serviceResource, namespace, action.name, action.patch);
       return;
@@ -60,6 +65,25 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
     case 'deleteJob':
       return remove(jobResource, namespace, action, api);
   }
+}
+
+/** For an object whose name is derived from the job's UID, so that an existing one is the job's own. */
+async function createOnce(kind: Resource, object: KubeObject, api: Api): Promise<void> {
+  await api.create(kind, object).catch((error: unknown) => {
+    if (!isAlreadyExists(error)) throw error;
+  });
+}
+
+/** If the object has changed since the version in the patch, its watch event triggers another reconcile. */
+async function patchIfCurrent(
+  kind: Resource,
+  namespace: string,
+  { name, patch, subresource }: { name: string; patch: object; subresource?: 'status' },
+  api: Api,
+): Promise<void> {
+  await api.mergePatch(kind, namespace, name, patch, subresource).catch((error: unknown) => {
+    if (!isNotFound(error) && !isConflict(error)) throw error;
+  });
 }
 
 async function create(kind: Resource, object: KubeObject, api: Api): Promise<void> {

@@ -1,13 +1,20 @@
 import assert from 'node:assert/strict';
 import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
-const defaults = {
-  checkpoint: { directory: 's3://models/all' },
-  resources: { requests: { cpu: '2', memory: '8Gi' }, limits: { memory: '8Gi' } },
-  envFrom: [{ secretRef: { name: 's3' } }],
-  tolerations: [{ key: 'gpu', operator: 'Exists' }],
-  queueName: 'shared',
+const resources = { requests: { cpu: '2', memory: '8Gi' }, limits: { memory: '8Gi', 'rdma/hca': '1' } };
+const worker = { resources, envFrom: [{ secretRef: { name: 's3' } }], env: [{ name: 'NCCL_IB_HCA', value: 'mlx5' }] };
+const template = {
+  metadata: { annotations: { 'karpenter.sh/do-not-disrupt': 'true' } },
+  spec: {
+    imagePullSecrets: [{ name: 'registry' }],
+    serviceAccountName: 'training',
+    priorityClassName: 'batch',
+    nodeSelector: { pool: 'gpu', zone: 'a' },
+    tolerations: [{ key: 'gpu', operator: 'Exists' }],
+    containers: [worker],
+  },
 };
+const defaults = { checkpoint: { directory: 's3://models/all' }, queueName: 'shared', template };
 
 function started(spec: object, jobDefaults: SimulatedCluster['jobDefaults']): SimulatedCluster {
   const cluster = new SimulatedCluster(specOf(spec));
@@ -19,8 +26,7 @@ function started(spec: object, jobDefaults: SimulatedCluster['jobDefaults']): Si
 describe("an administrator's job defaults", () => {
   it('apply to a job that sets nothing', () => {
     const cluster = started({}, defaults);
-    const { resources, envFrom, tolerations } = defaults;
-    assert.partialDeepStrictEqual(cluster.pod('vgg-w0-a1').spec, { tolerations, containers: [{ resources, envFrom }] });
+    assert.partialDeepStrictEqual(cluster.pod('vgg-w0-a1'), template);
     assert.equal(cluster.condition('CheckpointsPersistent'), 'True InObjectStorage');
     assert.equal(cluster.observe()?.job?.spec.scheduling?.queueName, 'shared');
   });
@@ -32,10 +38,26 @@ describe("an administrator's job defaults", () => {
     const { tolerations, containers } = cluster.pod('vgg-w0-a1').spec;
     assert.deepEqual(
       [tolerations, containers[0]?.resources],
-      [[], { requests: { cpu: '2' }, limits: { memory: '1Gi' } }],
+      [[], { requests: { cpu: '2' }, limits: { memory: '1Gi', 'rdma/hca': '1' } }],
     );
     assert.equal(cluster.condition('CheckpointsPersistent'), 'True OnVolume');
     assert.equal(cluster.observe()?.job?.spec.scheduling?.queueName, 'mine');
+  });
+
+  it("are merged with the job's maps and named lists", () => {
+    const env = [{ name: 'NCCL_IB_HCA', value: 'mlx4' }];
+    const containers = [{ name: 'main', env }, { name: 'sidecar' }];
+    const own = { nodeSelector: { zone: 'b' }, imagePullSecrets: [{ name: 'mine' }], containers };
+    const { spec } = started({ workers: { replicas: 1, template: { spec: own } } }, defaults).pod('vgg-w0-a1');
+    assert.deepEqual(spec.nodeSelector, { pool: 'gpu', zone: 'b' });
+    assert.deepEqual(spec.imagePullSecrets, [{ name: 'registry' }, { name: 'mine' }]);
+    assert.deepEqual(
+      spec.containers.map(({ name, env: all = [] }) => [name, all.filter((each) => each.name.startsWith('NCCL'))]),
+      [
+        ['main', env],
+        ['sidecar', []],
+      ],
+    );
   });
 
   it('never change for an existing job, which would lose its checkpoints', () => {

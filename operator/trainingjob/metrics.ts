@@ -37,7 +37,7 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_waiting_seconds',
-    help: 'Time that the job has been waiting for scheduling, worker startup or its next attempt. 0 if it is running, suspended or finished.',
+    help: 'Time that the job has been waiting for admission, scheduling, worker startup or its next attempt. 0 if it is running, suspended or finished.',
     read: (job) => [[waitingSeconds(job)]],
   },
   {
@@ -58,12 +58,17 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_failure_timestamp_seconds',
-    help: 'Time of each of the last ten failed attempts, by cause and by the rank that failed first.',
-    labels: ['attempt', 'cause', 'rank'],
+    help: 'Time of each of the last ten failed attempts, by cause, and by the rank that failed first and its node.',
+    labels: ['attempt', 'cause', 'rank', 'node'],
     read: ({ status }) =>
       (status.failures ?? []).map((failure) => [
         Date.parse(failure.time) / 1000,
-        { attempt: String(failure.attempt), cause: failure.class, rank: String(failure.rank ?? '') },
+        {
+          attempt: String(failure.attempt),
+          cause: failure.class,
+          rank: String(failure.rank ?? ''),
+          node: failure.node ?? '',
+        },
       ]),
   },
   {
@@ -136,7 +141,7 @@ function known(value: number | string | undefined): Sample[] {
 
 function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
-  if (phase !== 'Pending' && phase !== 'Starting' && phase !== 'Restarting') return 0;
+  if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
   // Running became false when the last attempt ended, Suspended when the job was resumed.
   const times = [changedMs(status, 'Running'), changedMs(status, 'Suspended')].filter((ms) => ms !== undefined);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;

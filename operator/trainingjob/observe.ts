@@ -10,8 +10,9 @@ import {
 } from '@hayate/crds/trainingjob.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import { isOfStartup, type Network, type ReportedValidation, type WorkerReport } from '@hayate/crds/worker-config.ts';
-import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
-import { controllerOf, type KubeObject } from '../kube/object.ts';
+import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
+import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
+import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
 import { Delays, type TimeLeft } from './delays.ts';
 import type { Job } from './desired/labels.ts';
@@ -56,6 +57,9 @@ export interface Observed {
   otherPods: () => Pod[];
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
+  podsOf: (other: StoredJob) => Pod[];
+  /** Undefined if the operator may not list them. */
+  nodes: Cache<Node> | undefined;
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
   report: Reported | undefined;
@@ -74,6 +78,7 @@ export interface Caches {
   jobs: Cache<StoredJob>;
   /** Indexed by the key of the controlling job. */
   pods: Cache<Pod>;
+  nodes?: OptionalCache<Node> | undefined;
   services: Cache<Service>;
   networkPolicies: Cache<NetworkPolicy>;
 }
@@ -91,7 +96,15 @@ export function observe(
 ): Observed | undefined {
   const stored = caches.jobs.get(key);
   if (stored === undefined || isManagedExternally(stored.spec)) return undefined;
-  const { name, namespace = '', uid = '', generation = 0, labels = {}, deletionTimestamp } = stored.metadata;
+  const {
+    name,
+    namespace = '',
+    uid = '',
+    generation = 0,
+    labels = {},
+    annotations = {},
+    deletionTimestamp,
+  } = stored.metadata;
   const identity = { name, namespace, uid, generation };
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
   // Sort by name so that plans are deterministic.
@@ -110,7 +123,7 @@ export function observe(
     identity,
     deleting: deletionTimestamp !== undefined,
     job: checked.ok
-      ? { ...identity, labels, spec: withJobDefaults(checked.job.spec, written.data?.defaults) }
+      ? { ...identity, labels, annotations, spec: withJobDefaults(checked.job.spec, written.data?.defaults) }
       : undefined,
     problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
     status: readStatus(written.data, pods),
@@ -118,6 +131,8 @@ export function observe(
     pods,
     otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
+    podsOf: (other) => caches.pods.indexed(keyOf(other)),
+    nodes: caches.nodes?.availability === 'served' ? caches.nodes.store : undefined,
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,

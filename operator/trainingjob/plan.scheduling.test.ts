@@ -89,6 +89,23 @@ describe('planJob: scheduling and eviction', () => {
     });
   }
 
+  it('does not count a deleted pod, whenever the operator sees it', () => {
+    for (const exitCode of [undefined, 143, 137]) {
+      for (const isGone of [false, true]) {
+        const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
+        // The other worker stops in the same step, and exits first.
+        cluster.terminate('vgg-w0-a1', 143);
+        cluster.nowMs += second;
+        cluster.requestDeletion('vgg-w1-a1');
+        if (exitCode !== undefined) cluster.terminate('vgg-w1-a1', exitCode);
+        if (isGone) cluster.remove('vgg-w1-a1');
+        cluster.reconcileOnce();
+        const expected = { restarts: { counted: 0, uncounted: 1 }, failures: [{ class: 'podDeleted', rank: 1 }] };
+        assert.partialDeepStrictEqual(cluster.status, expected);
+      }
+    }
+  });
+
   it('restarts after a Kueue eviction even if maxRestarts is 0', () => {
     const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
     for (const name of cluster.podNames) cluster.evict(name, 'WorkloadEvicted', 'TerminationTarget');
@@ -270,9 +287,29 @@ describe('afterRejection', () => {
     }
   });
 
+  it('reports a server error, and keeps retrying', () => {
+    const cluster = clusterBeforePods();
+    cluster.nowMs += 86_400 * second;
+    const message = 'Internal error occurred: failed calling webhook "policy.example.com"';
+    const { status, events, requeueAfterMs } = after(cluster, new ApiError(500, 'InternalError', message));
+    assert.ok(status.conditions?.some((each) => each.type === 'Running' && each.message.startsWith(message)));
+    assert.deepEqual([status.phase, events.at(-1)?.reason, requeueAfterMs], ['Starting', 'Rejected', 10 * second]);
+  });
+
+  it('names a refused replacement as the reason for releasing the survivors', () => {
+    const cluster = runningCluster();
+    cluster.admitPod = () => new ApiError(500, 'InternalError', 'failed calling webhook "policy.example.com"');
+    cluster.terminate('vgg-w1-a1', 137);
+    for (let round = 0; round < 6; round++) cluster.reconcileOnce();
+    cluster.nowMs += 901 * second;
+    cluster.reconcileOnce();
+    assert.equal(cluster.condition('Restarting'), 'True PartiallyScheduled');
+    assert.match(cluster.status.conditions!.find(({ type }) => type === 'Restarting')!.message, /policy\.example\.com/);
+  });
+
   it('leaves the plan unchanged after a transient error', () => {
     const cluster = clusterBeforePods();
     cluster.nowMs += 86_400 * second;
-    assert.deepEqual(after(cluster, new ApiError(503, '', 'unavailable')), cluster.plan());
+    assert.deepEqual(after(cluster, new ApiError(429, '', 'too many requests')), cluster.plan());
   });
 });

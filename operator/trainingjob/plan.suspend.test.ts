@@ -105,7 +105,7 @@ describe('planJob: cleanup', () => {
 
   it('counts only existing pods as ready', () => {
     const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
-    cluster.remove('vgg-w1-a1');
+    cluster.terminate('vgg-w1-a1', 137);
     cluster.reconcile();
     assert.equal(cluster.status.phase, 'Failed');
     for (const name of cluster.podNames) cluster.remove(name);

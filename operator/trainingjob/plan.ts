@@ -1,7 +1,9 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { conditionOf, isFinished, isTrue, warning } from './conditions.ts';
+import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
+import type { Job } from './desired/labels.ts';
+import { withKueue } from './kueue/admission.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
 import { withDeadline } from './phases/deadline.ts';
@@ -29,10 +31,17 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
   if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejectSpec(observed);
+  const isStopped = isFinished(status) || job.spec.suspend;
+  const problem = isStopped ? undefined : serviceAccountProblem(job, settings.serviceAccount);
+  if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
+  const plan = planPhase(observed, job, settings);
+  return settings.kueue ? withKueue(observed, job, plan, settings.kueue, settings.workerImage) : plan;
+}
+
+function planPhase(observed: Observed, job: Job, settings: PlanSettings): Plan {
+  const { status } = observed;
   if (isFinished(status)) return cleanUp(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
-  const problem = serviceAccountProblem(job, settings.serviceAccount);
-  if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
   if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
   let plan = planAttempt(observed, job, settings);
   for (const gang of settings.gangs ?? []) plan = withGang(observed, job, plan, gang);
@@ -50,8 +59,4 @@ function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {
   const overdue = conditionOf(plan.status, 'CheckpointOverdue');
   if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
-}
-
-function isBetweenAttempts(status: TrainingJobStatus): boolean {
-  return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }

@@ -44,9 +44,7 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const failures = isTrue(status, 'Running') ? 1 : (status.recovery?.consecutiveFailures ?? Infinity) + 1;
-  // Kueue evicts all pods of a workload.
-  const isPreempted = cause.podConditions?.includes('TerminationTarget') === true;
-  if (failures > maxConsecutiveFailures || groupCauses.has(cause.class) || isPreempted) return undefined;
+  if (failures > maxConsecutiveFailures || groupCauses.has(cause.class)) return undefined;
   // Survivors name only one rank of a lost node, long before Kubernetes notices the loss.
   const isNodeSuspect = cause.class === 'unresponsive' && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>

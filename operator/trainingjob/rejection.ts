@@ -14,16 +14,21 @@ import { completeStatus } from './status/status.ts';
  */
 const quotaRetryMs = 30_000;
 
+/** The work queue's backoff grows to five minutes, which would outlast most outages of a webhook. */
+const outageRetryMs = 10_000;
+
 /**
- * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota waits
- * indefinitely. If its pods are rejected for another reason and the cause persists, it fails `limits.startupSeconds`
- * after the attempt started. A rejected deletion never fails a job.
+ * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota, or
+ * meets a server error such as an unreachable admission webhook, waits indefinitely. If its pods are rejected for
+ * another reason and the cause persists, it fails `limits.startupSeconds` after the attempt started. A rejected
+ * deletion never fails a job.
  */
-export function afterRejection(observed: Observed, plan: Plan, rejection: ApiError): Plan {
+export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
-  if (rejection.retryable || job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) {
-    return plan;
-  }
+  const isOutage = rejection.code >= 500;
+  const plan = isOutage ? retrying(planned, outageRetryMs) : planned;
+  if (rejection.retryable && !isOutage) return plan;
+  if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job.spec.workers)].join('; ');
   const isQuota = rejection.code === 403 && rejection.message.includes('exceeded quota');
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';
@@ -33,11 +38,11 @@ export function afterRejection(observed: Observed, plan: Plan, rejection: ApiErr
     events: [...plan.events, warning(reason, message)],
   };
   const pods = plan.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
-  if (isQuota) return { ...waits, requeueAfterMs: Math.min(quotaRetryMs, plan.requeueAfterMs ?? quotaRetryMs) };
-  if (pods.length === 0 || status.attemptStartTime === undefined) return waits;
+  if (isQuota) return retrying(waits, quotaRetryMs);
+  if (isOutage || pods.length === 0 || status.attemptStartTime === undefined) return waits;
   const limitMs = job.spec.limits.startupSeconds * 1000;
   const leftMs = observed.timeLeft('refusal', limitMs, Date.parse(status.attemptStartTime));
-  if (leftMs > 0) return { ...waits, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
+  if (leftMs > 0) return retrying(waits, leftMs);
   const pod = pods.find(({ metadata }) => rejection.message.includes(`"${metadata.name}"`)) ?? pods[0];
   return endAttempt(observed, job, {
     class: 'podRejected',
@@ -47,6 +52,10 @@ export function afterRejection(observed: Observed, plan: Plan, rejection: ApiErr
     message,
     timeMs: nowMs,
   });
+}
+
+function retrying(plan: Plan, afterMs: number): Plan {
+  return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
 
 /**

@@ -62,12 +62,9 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
  * at most its grace period: for rank 0's final checkpoint, and for the resources that a new group needs.
  */
 export function isAwaited({ timeLeft }: Observed, job: Job, pod: Pod, isReplacement: boolean): boolean {
-  const { deletionTimestamp, finalizers = [] } = pod.metadata;
-  if (deletionTimestamp === undefined) return true;
+  if (pod.metadata.deletionTimestamp === undefined) return true;
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   if (isTerminated(pod) || untilForceDeletionMs(pod, forceAfterMs, timeLeft) < forceAfterMs) return false;
-  // Kueue still counts the pod, and would delete its replacement as an excess pod.
-  if (finalizers.length > 0) return true;
   if (isOnLostNode(pod)) return false;
   return !isReplacement || (indexOf(pod) === 0 && pod.status?.phase === 'Running');
 }
@@ -81,9 +78,9 @@ export function isOnLostNode({ status }: Pod): boolean {
 
 /**
  * True if a deleted pod has terminated or was never scheduled, and is held only by finalizers. New workers need not
- * wait for it: Kueue may keep it until its entire group has finished.
+ * wait for it.
  */
-export function isTerminated(pod: Pod): boolean {
+function isTerminated(pod: Pod): boolean {
   const { deletionTimestamp, finalizers = [] } = pod.metadata;
   if (deletionTimestamp === undefined || finalizers.length === 0) return false;
   return /^(Failed|Succeeded)$/.test(pod.status?.phase ?? '') || scheduledMs(pod) === undefined;

@@ -80,7 +80,6 @@ describe('decideRestart', () => {
       'outOfMemory',
       'deviceFailed',
       'dataUnavailable',
-      'podDeleted',
       'startupTimeout',
       'unknown',
     ] as const;

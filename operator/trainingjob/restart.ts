@@ -226,11 +226,19 @@ function withPodCause(pod: Pod, termination: Termination): Termination {
   const noCapacity = pod.status?.reason?.startsWith('OutOf') === true;
   if (disruption === undefined && !noCapacity) {
     const { reason, message } = pod.status ?? {};
-    return reason ? { ...termination, reason, message: message || termination.message } : termination;
+    const explained = reason ? { ...termination, reason, message: message || termination.message } : termination;
+    return isStoppedByDeletion(pod, termination) ? { ...explained, class: 'podDeleted' } : explained;
   }
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
   return { ...termination, class: 'evicted', reason, message };
+}
+
+/** False for a worker that was killed before its pod was deleted, for example by the OOM killer. */
+function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }: Termination): boolean {
+  const deletedMs = Date.parse(metadata.deletionTimestamp ?? '') - (metadata.deletionGracePeriodSeconds ?? 0) * 1000;
+  if (kind === 'terminated') return !Number.isNaN(deletedMs);
+  return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
 /** The kubelet may report the worker's exit before the pod's reason. */
@@ -301,7 +309,8 @@ function explained({ reason = '', message = '' }: { reason?: string; message?: s
 /** {@link causeDistances}, extended with the classes that only the operator detects. */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
-  podDeleted: 1,
+  // The deletion of one pod makes all workers stop as `terminated`, and they may be seen first.
+  podDeleted: 0.5,
   exitCodeUnknown: 1,
   startupTimeout: 1,
   unresponsive: 1,

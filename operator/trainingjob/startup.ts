@@ -1,7 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod, Volume } from '../kube/core.ts';
-import { type DesiredCondition, startMessage } from './conditions.ts';
+import { conditionOf, type DesiredCondition, startMessage } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
 import type { Observed } from './observe.ts';
@@ -58,7 +58,11 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   if (leftMs > 0) return { kind: 'starting', condition, leftMs: Math.min(leftMs, mounting?.leftMs ?? leftMs) };
   if (allScheduled) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
   const seconds = job.spec.limits.startupSeconds;
-  const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled`;
+  const blocked = conditionOf(observed.status, 'Running');
+  const cause = /^(Rejected|QuotaExceeded|Waiting|GangSchedulerUnavailable)$/.test(blocked?.reason ?? '')
+    ? ` (${blocked?.message})`
+    : '';
+  const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled${cause}`;
   return { kind: 'partiallyScheduled', message };
 }
 

@@ -62,9 +62,16 @@ describeChart('the chart', () => {
   });
 
   it('rejects misspelled job defaults', () => {
-    for (const value of ['resources.request.cpu=2', 'resources.requests.memory=8GB', 'tolerations[0].kye=gpu']) {
-      const { ok, text } = helm(['template'], ['--set', `images.registry=registry.test,jobDefaults.${value}`]);
-      assert.ok(!ok && text.includes('jobDefaults'), `${value}: ${text}`);
+    for (const value of [
+      'containers[0].resources.requests.memory=8GB',
+      'tolerations[0].kye=gpu',
+      'nodeSelecter.pool=gpu',
+    ]) {
+      const { ok, text } = helm(
+        ['template'],
+        ['--set', `images.registry=registry.test,jobDefaults.template.spec.${value}`],
+      );
+      assert.ok(!ok && /jobDefaults|propertyName 'nodeSelecter'/.test(text), `${value}: ${text}`);
     }
   });
 
@@ -78,7 +85,9 @@ describeChart('the chart', () => {
   it('installs only the CRD and its roles with scope=crd', () => {
     assert.deepEqual(names(render({ scope: 'crd', 'images.registry': '' })), [
       'ClusterRole hayate-admin',
+      'ClusterRole hayate-cluster-reader',
       'ClusterRole hayate-edit',
+      'ClusterRole hayate-kueue',
       'ClusterRole hayate-view',
       'CustomResourceDefinition trainingjobs.hayate.dev',
     ]);

@@ -28,6 +28,20 @@ describeChart('chart monitoring', () => {
     }
   });
 
+  it('gives each alert an absolute link to its runbook, or else the text', () => {
+    const annotationsWith = (values: object) => {
+      const { spec } = findObject('PrometheusRule', 'hayate', render({ 'monitoring.create': 'always', ...values }));
+      const { groups } = spec as { groups: { rules: { alert: string; annotations: Record<string, string> }[] }[] };
+      return groups[0]!.rules;
+    };
+    for (const { alert, annotations } of annotationsWith({ 'monitoring.runbookUrl': 'https://docs.test/runbook' }))
+      assert.equal(annotations['runbook_url'], `https://docs.test/runbook#${alert.toLowerCase()}`);
+    for (const { annotations } of annotationsWith({})) {
+      assert.match(annotations['runbook']!, /Meaning[^]*Mitigation/);
+      assert.equal(annotations['runbook_url'], undefined);
+    }
+  });
+
   it('finds the workers of all jobs', () => {
     const monitor = findObject('PodMonitor', 'hayate-workers', render({ 'monitoring.create': 'always' }));
     const { selector } = monitor['spec'] as { selector: { matchLabels: Record<string, string> } };

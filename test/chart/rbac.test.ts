@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { gangPermissions, permissions } from '@hayate/operator/permissions.ts';
+import { type Permission, permissions, schedulingPermissions } from '@hayate/operator/permissions.ts';
 import { describeChart, findObject, type Rendered, render } from './helm.ts';
 
 interface Rule {
@@ -21,11 +21,13 @@ function permissionsOf(...roles: Rendered[]): string[] {
   return lines.sort();
 }
 
-/** `scopes` may include API versions of `gangPermissions`. */
+/** `scopes` may include keys of `schedulingPermissions`. */
 function permissionsIn(...scopes: string[]): string[] {
   return [
     ...permissions.filter(({ scope }) => scopes.includes(scope)),
-    ...scopes.flatMap((api) => gangPermissions[api] ?? []),
+    ...Object.entries<Permission[]>(schedulingPermissions).flatMap(([name, needed]) =>
+      scopes.includes(name) ? needed : [],
+    ),
   ]
     .flatMap(({ group, resource, verbs, names = [] }) =>
       verbs.map((verb) => `${group}/${resource} ${verb} ${names.join()}`),
@@ -43,14 +45,21 @@ describeChart('operator RBAC', () => {
     const objects = render();
     assert.deepEqual(
       permissionsOf(findObject('ClusterRole', 'hayate-operator', objects)),
-      permissionsIn('jobs', 'cluster', 'kueue.x-k8s.io/v1beta2', 'scheduling.k8s.io/v1alpha2'),
+      permissionsIn('jobs', 'cluster', 'kueue', 'clusterReader', 'native'),
     );
     assert.deepEqual(permissionsOf(findObject('Role', 'hayate-operator', objects)), permissionsIn('lease'));
   });
 
+  it('offers roles with which an operator with scope=namespace can use Kueue', () => {
+    const objects = render({ scope: 'crd' });
+    const granted = (name: string) => permissionsOf(findObject('ClusterRole', name, objects));
+    assert.deepEqual(granted('hayate-kueue'), permissionsIn('kueue'));
+    assert.deepEqual(granted('hayate-cluster-reader'), permissionsIn('clusterReader'));
+  });
+
   it("grants Volcano's PodGroups if it is selected", () => {
     const role = findObject('Role', 'hayate-operator', render({ scope: 'namespace', gangScheduler: 'volcano' }));
-    assert.deepEqual(permissionsOf(role), permissionsIn('jobs', 'lease', 'scheduling.volcano.sh/v1beta1'));
+    assert.deepEqual(permissionsOf(role), permissionsIn('jobs', 'lease', 'volcano'));
   });
 
   it('grants exactly the required permissions with scope=namespace', () => {

@@ -36,7 +36,7 @@ describe('failure policies on the embedded API', () => {
       return rig.podNames().join() === 'vgg-w0-a2,vgg-w1-a1';
     });
     const replacement = rig.pods().find(({ metadata }) => metadata.name === 'vgg-w0-a2');
-    assert.match(JSON.stringify(replacement?.spec.affinity), /"NotIn","values":\["here"\]/);
+    assert.match(JSON.stringify(replacement?.spec.affinity), /"NotIn","values":\["local"\]/);
   });
 
   it('rejects contradictory and ambiguous rules, as the CLI does', async () => {

@@ -58,7 +58,7 @@ describe('the operator on the embedded API', () => {
       class: 'outOfMemory',
       rank: 2,
       pod: 'vgg-w2-a1',
-      node: 'here',
+      node: 'local',
       container: 'worker',
       exitCode: 12,
       reason: 'DeviceMemory',
@@ -111,7 +111,7 @@ describe('the operator on the embedded API', () => {
     await rig.apply(manifest('vgg'));
     await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
     await rig.stop(rig.pods()[0]!);
-    await rig.until('the restart', () => rig.status('vgg')?.restarts?.counted === 1);
+    await rig.until('the restart', () => rig.status('vgg')?.restarts?.uncounted === 1);
     await rig.finishTerminating();
     await rig.until('terminating pods', async () => {
       await rig.finishTerminating();

@@ -32,7 +32,7 @@ async function schedule(rig: Rig, { metadata: { name } }: Pod): Promise<void> {
   if (name === 'young-w0-a1' || name === 'young-w0-a3') await rig.run(name);
   if (name === 'young-w0-a1') await rig.end(name, exitCodes.deviceFailed);
   if (!['old-w0-a1', 'young-w0-a2', 'young-w1-a3'].includes(name)) return;
-  const conditions = [{ type: 'PodScheduled', status: 'False', reason: 'Unschedulable', message: 'Insufficient cpu' }];
+  const conditions = [{ type: 'PodScheduled', status: 'False', reason: 'Unschedulable', message: 'Too many pods' }];
   await rig.client.patchStatus(podResource, 'default', name, { status: { conditions } });
 }
 
@@ -75,7 +75,7 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<n
     assert.deepEqual([attempt, restarts], [3, { counted: 0, uncounted: 2 }]);
     assert.deepEqual(
       [avoidedNodes, failures?.map(({ node }) => node)],
-      [{ names: ['here'], required: false }, ['here']],
+      [{ names: ['local'], required: false }, ['local']],
     );
     const seconds = Object.values(goodputFields).reduce((sum, field) => sum + goodput![field], 0);
     assert.equal(seconds * 1000, Date.parse(completionTime!) - Date.parse(metadata.creationTimestamp!));

@@ -177,7 +177,7 @@ export class Rig {
 
   /** Binds the pod and marks its worker as ready. */
   async run(name: string): Promise<void> {
-    const target = { apiVersion: 'v1', kind: 'Node', name: 'here' };
+    const target = { apiVersion: 'v1', kind: 'Node', name: 'local' };
     const binding = { apiVersion: 'v1', kind: 'Binding', metadata: { namespace, name }, target };
     await this.client.bind(podResource, binding);
     await this.#write(name, 'Running', { ready: true, state: { running: { startedAt: new Date().toISOString() } } });

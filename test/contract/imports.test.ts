@@ -17,12 +17,12 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|quantity|recovery|version|warnings)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|quantity|recovery|version|warnings)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|goodput|straggler|status|warnings)\.ts$/,
-  /^operator\/trainingjob\/(gang\/[a-z-]+|placement\/(membership|yielding))\.ts$/,
+  /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|yielding))\.ts$/,
   /^operator\/trainingjob\/(plan|batches|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
-  /^operator\/kube\/(merge-diff|object)\.ts$/,
+  /^operator\/kube\/(kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|uniform|window)\.ts$/,

@@ -161,12 +161,11 @@ describe('alerts @e2e', () => {
     expect({}, ['alertname="HayateNoLeader"']);
   });
 
-  it('are all tested and link to a runbook section', () => {
+  it('are all tested and have a runbook section', () => {
     const tested = new Set(['HayateNoLeader', ...Object.values(causes).flatMap(({ fires }) => fires ?? [])]);
     assert.deepEqual(new Set(alerts.map(({ alert }) => alert)), tested);
     const runbook = readFileSync(path.join(root, 'docs/guides/runbook.md'), 'utf8');
-    for (const { alert, annotations } of alerts) {
-      assert.equal(annotations['runbook_url'], `docs/guides/runbook.md#${alert.toLowerCase()}`);
+    for (const { alert } of alerts) {
       assert.ok(runbook.includes(`\n## ${alert}\n`), `docs/guides/runbook.md has no section ${alert}`);
     }
   });

@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { mkdtemp, rm } from 'node:fs/promises';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { createJob, isFinished, mnistJob, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
-import { type Dashboard, dashboards, type Selection } from './expressions.ts';
+import { type Dashboard, dashboards, interpolate, type Selection } from './expressions.ts';
 import { type MonitoredCluster, startMonitoredCluster } from './monitored-cluster.ts';
 import { emptyPanels, runQuery } from './panels.ts';
 import { findPrometheus, prometheusMissing } from './prometheus.ts';
@@ -32,6 +33,10 @@ describe('dashboards', () => {
     }
   });
 
+  it('show their links outside the controls menu', () => {
+    for (const dashboard of all.values()) assert.doesNotMatch(JSON.stringify(dashboard), /inControlsMenu/);
+  });
+
   it('link only to existing dashboards', () => {
     const uids = [...all.values()].map(({ uid }) => uid);
     const links = [...all.values()].flatMap((dashboard) => [
@@ -39,6 +44,51 @@ describe('dashboards', () => {
     ]);
     assert.ok(links.length > 0);
     for (const [, uid = ''] of links) assert.ok(uids.includes(uid), `unknown dashboard ${uid}`);
+  });
+});
+
+describe('dashboard queries @e2e', () => {
+  it('separate data wait from compute, and count only idle GPUs as held', async function () {
+    const promtool = findPrometheus('promtool');
+    if (promtool === undefined) skipTest(this, prometheusMissing);
+    const [slow, waiting] = ['slow', 'waiting'].map((name) => `namespace="n",job_name="${name}"`);
+    const series = {
+      [`hayate_step_seconds_count{${slow}}`]: '0+60x10',
+      [`hayate_step_seconds_sum{${slow}}`]: '0+60x10',
+      [`hayate_data_wait_seconds_sum{${slow}}`]: '0+45x10',
+      [`hayate_exposed_communication_seconds_sum{${slow}}`]: '0+7.5x10',
+      [`hayate_job_gpus{${slow}}`]: '8x10',
+      [`hayate_job_phase{${slow},phase="Running"}`]: '1x10',
+      [`hayate_job_state_seconds{${slow},state="Training"}`]: '900+60x10',
+      [`hayate_job_gpus{${waiting}}`]: '3x10',
+      [`hayate_job_phase{${waiting},phase="Running"}`]: '0x10',
+      [`hayate_job_state_seconds{${waiting},state="Recovering"}`]: '0+60x10',
+      [`hayate_job_state_seconds{${waiting},state="Queued"}`]: '0+60x10',
+    };
+    const expect = (name: string, title: string, values: number[], labels = '{}') => {
+      const dashboard = all.get(name)!;
+      const { targets } = dashboard.panels.find((panel) => panel.title === title)!;
+      return values.map((value, at) => {
+        const query = interpolate(targets[at]!.expr, dashboard, { namespace: 'n', job: 'slow', from: 0, to: 600 }, 240);
+        return { expr: `round(1000 * (${query}))`, eval_time: '10m', exp_samples: [{ labels, value: 1000 * value }] };
+      });
+    };
+    const test = {
+      interval: '1m',
+      input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
+      promql_expr_test: [
+        ...expect('job', 'Step time', [0.125, 0.75, 0.125]),
+        ...expect('fleet', 'Goodput', [0.5]),
+        ...expect('fleet', 'GPUs held while not training', [3], '{namespace="n"}'),
+      ],
+    };
+    const directory = await mkdtemp(path.join(tmpdir(), 'hayate-queries-'));
+    try {
+      await writeFile(path.join(directory, 'test.json'), JSON.stringify({ tests: [test] }));
+      execFileSync(promtool, ['test', 'rules', path.join(directory, 'test.json')]);
+    } finally {
+      await rm(directory, { recursive: true });
+    }
   });
 });
 

@@ -2,7 +2,7 @@ import { accessSync, constants, fstatSync } from 'node:fs';
 import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
-import { configVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
+import { configVariable, metricsPortVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
 import { defaultCacheDirectory } from '../engine/xla/executable-cache.ts';
 import type { Address } from '../membership/hosts.ts';
 
@@ -19,6 +19,7 @@ export interface Environment {
   podIp: string;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
+  metricsPort: number;
   /** File that resolves pod names in a local cluster. Undefined if DNS is used. */
   hostsFile: string | undefined;
   /** Base of a relative checkpoint.directory: the mounted volume on Kubernetes, or a shared directory locally. */
@@ -50,6 +51,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     process: process === undefined ? undefined : Number(process),
     podIp: podIp ?? wildcardAddress(),
     hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
+    metricsPort: Number(env[metricsPortVariable] ?? telemetryPort),
     hostsFile: env['HAYATE_HOSTS_FILE'],
     volume: env['HAYATE_VOLUME'],
     localCompilationCache: env['HAYATE_HOSTS_FILE'] === undefined ? undefined : defaultCacheDirectory(env),
@@ -75,7 +77,7 @@ export function listenAddress({ podIp, hostPorts }: Environment, containerPort: 
  */
 export function telemetryAddress(environment: Environment): Address {
   return environment.process === undefined
-    ? listenAddress(environment, telemetryPort)
+    ? listenAddress(environment, environment.metricsPort)
     : { host: loopbackAddress(), port: 0 };
 }
 

@@ -49,19 +49,18 @@ seccompProfile:
 {{- end }}
 
 {{/*
-RBAC rules for gang scheduling. Kubernetes lets users grant only permissions that they hold, and a namespace
-administrator has none on LocalQueues or on APIs that are not served.
+RBAC rules for queueing and gang scheduling. Kubernetes lets users grant only permissions that they hold, and a namespace
+administrator has none on Kueue, on cluster-scoped objects or on APIs that are not served.
 */}}
-{{- define "hayate.gangRules" -}}
-{{- $rules := .Files.Get "generated/rules-gang.yaml" | fromYaml }}
+{{- define "hayate.schedulingRules" -}}
+{{- $rules := .Files.Get "generated/rules-scheduling.yaml" | fromYaml }}
 {{- $forCluster := eq .Values.scope "cluster" }}
-{{- $native := "scheduling.k8s.io/v1alpha2" }}
 {{- if $forCluster }}
-{{ get $rules "kueue.x-k8s.io/v1beta2" | toYaml }}
+{{ concat $rules.kueue $rules.clusterReader | toYaml }}
 {{- end }}
 {{- if eq .Values.gangScheduler "volcano" }}
-{{ get $rules "scheduling.volcano.sh/v1beta1" | toYaml }}
-{{- else if and (eq .Values.gangScheduler "auto") (or $forCluster (.Capabilities.APIVersions.Has (print $native "/PodGroup"))) }}
-{{ get $rules $native | toYaml }}
+{{ $rules.volcano | toYaml }}
+{{- else if and (eq .Values.gangScheduler "auto") (or $forCluster (.Capabilities.APIVersions.Has "scheduling.k8s.io/v1alpha2/PodGroup")) }}
+{{ $rules.native | toYaml }}
 {{- end }}
 {{- end }}

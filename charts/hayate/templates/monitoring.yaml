@@ -68,5 +68,16 @@ metadata:
   labels:
     {{- toYaml $labels | nindent 4 }}
 spec:
-  {{- .Files.Get "alerts.yaml" | nindent 2 }}
+  {{- $alerts := .Files.Get "alerts.yaml" | fromYaml }}
+  {{- $sections := .Files.Get "generated/runbook.yaml" | fromYaml }}
+  {{- range $alerts.groups }}
+  {{- range .rules }}
+  {{- if $.Values.monitoring.runbookUrl }}
+  {{- $_ := set .annotations "runbook_url" (printf "%s#%s" $.Values.monitoring.runbookUrl (lower .alert)) }}
+  {{- else }}
+  {{- $_ := set .annotations "runbook" (get $sections .alert) }}
+  {{- end }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $alerts | nindent 2 }}
 {{- end }}

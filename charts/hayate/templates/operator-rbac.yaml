@@ -17,7 +17,7 @@ metadata:
     {{- include "hayate.labels" . | nindent 4 }}
 rules:
   {{- .Files.Get "generated/rules-jobs.yaml" | nindent 2 }}
-  {{- include "hayate.gangRules" . | nindent 2 }}
+  {{- include "hayate.schedulingRules" . | nindent 2 }}
   {{- .Files.Get "generated/rules-cluster.yaml" | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -47,7 +47,7 @@ rules:
   {{- .Files.Get "generated/rules-lease.yaml" | nindent 2 }}
   {{- if not $forCluster }}
   {{- .Files.Get "generated/rules-jobs.yaml" | nindent 2 }}
-  {{- include "hayate.gangRules" . | nindent 2 }}
+  {{- include "hayate.schedulingRules" . | nindent 2 }}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

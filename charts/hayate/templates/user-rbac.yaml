@@ -40,3 +40,18 @@ rules:
     resources: [trainingjobs/finalizers]
     verbs: [update]
 {{- end }}
+{{- /* A cluster administrator binds these to an operator with scope=namespace, which cannot grant them to itself. */}}
+{{- if ne .Values.scope "namespace" }}
+{{- $rules := .Files.Get "generated/rules-scheduling.yaml" | fromYaml }}
+{{- range $name, $granted := dict "hayate-kueue" $rules.kueue "hayate-cluster-reader" $rules.clusterReader }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "hayate.labels" $ | nindent 4 }}
+rules:
+  {{- toYaml $granted | nindent 2 }}
+{{- end }}
+{{- end }}

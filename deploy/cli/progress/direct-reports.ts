@@ -1,7 +1,8 @@
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
 
@@ -15,19 +16,24 @@ export function directReports(
   client: KubeClient,
 ): (job: TrainingJob, pod: string) => Promise<WorkerReport | undefined> {
   const addresses = new Map<string, Address>();
-  return async ({ metadata: { namespace } }, pod) => {
+  return async ({ metadata: { namespace }, spec }, pod) => {
     const key = `${namespace}/${pod}`;
-    const address = addresses.get(key) ?? (await addressOf(client, namespace, pod));
+    const address = addresses.get(key) ?? (await addressOf(client, namespace, pod, portsOf(spec).metrics));
     if (address === undefined) return undefined;
     addresses.set(key, address);
     return readStatus(address);
   };
 }
 
-async function addressOf(client: KubeClient, namespace: string, name: string): Promise<Address | undefined> {
+async function addressOf(
+  client: KubeClient,
+  namespace: string,
+  name: string,
+  containerPort: number,
+): Promise<Address | undefined> {
   try {
     const pod = await client.get<Pod>(podResource, namespace, name);
-    const [host, port] = [pod.status?.podIP, publishedPort(pod, telemetryPort)];
+    const [host, port] = [pod.status?.podIP, publishedPort(pod, containerPort)];
     return pod.status?.phase === 'Running' && host !== undefined ? { host, port } : undefined;
   } catch {
     return undefined;

@@ -210,7 +210,8 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
 /** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
 function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [] } = status ?? {};
-  if (phase !== 'Pending' && phase !== 'Starting') return undefined;
+  if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
+  if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && c.reason === 'Rejected')?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
   const waiting = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
   return (rejected ?? waiting)?.message;

@@ -76,6 +76,8 @@ function waitingText(state: JobState): string {
   switch (state.phase) {
     case 'Pending':
       return 'waiting for the operator';
+    case 'Queued':
+      return 'waiting in the queue';
     case 'Starting':
       return `starting ${count(state.workers, 'worker')}, ${state.ready} ready`;
     case 'Running':
@@ -128,6 +130,8 @@ function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobStat
   if (isFinished(phase) || phase === 'Pending') return [];
   const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {
+    case 'Queued':
+      return [`${job}: queued`];
     case 'Starting':
       return [`${job}: starting ${count(state.workers, 'worker')}${again}`];
     case 'Running':

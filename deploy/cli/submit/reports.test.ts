@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { type TrainingJob, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { readFinalReports, reportsThroughApi } from './reports.ts';
 
 describe('final reports in pod logs', () => {
@@ -48,7 +48,9 @@ describe('the progress of a submitted job', () => {
     };
     const read = reportsThroughApi({ proxyGet }, 1);
     const progress = { step: 7, totalSteps: 9, time: '' };
-    const job = { metadata: { uid: 'u', namespace: 'team' }, status: { attempt: 1, progress } } as TrainingJob;
+    const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 9 };
+    const spec = trainingJobSpec.parse({ workers: { replicas: 1 }, training });
+    const job = { metadata: { uid: 'u', namespace: 'team' }, spec, status: { attempt: 1, progress } } as TrainingJob;
     assert.equal((await read(job, 'moons-w0-a1'))?.step, 7);
     assert.equal((await read(job, 'moons-w0-a1'))?.step, 7);
     assert.equal(requests, 1);

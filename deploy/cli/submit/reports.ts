@@ -1,3 +1,4 @@
+import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Progress, TrainingJob } from '@hayate/crds/trainingjob.ts';
@@ -5,10 +6,10 @@ import {
   type FinalReport,
   finalReport,
   type ReportedValidation,
-  telemetryPort,
   type WorkerReport,
   workerReport,
 } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 
@@ -31,8 +32,9 @@ export function reportsThroughApi(
   return async (job, pod) => {
     if (isProxyUnavailable) return reportInStatus(job);
     const timeout = AbortSignal.timeout(timeoutMs);
+    const { metrics } = portsOf(withJobDefaults(job.spec, job.status?.defaults));
     try {
-      return workerReport.parse(await client.proxyGet(job.metadata.namespace, pod, telemetryPort, '/status', timeout));
+      return workerReport.parse(await client.proxyGet(job.metadata.namespace, pod, metrics, '/status', timeout));
     } catch (error) {
       isProxyUnavailable = timeout.aborted || (error instanceof ApiError && [401, 403, 405, 501].includes(error.code));
       return reportInStatus(job);

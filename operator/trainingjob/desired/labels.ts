@@ -9,8 +9,9 @@ export interface Job {
   namespace: string;
   uid: string;
   generation: number;
-  /** Labels of the job itself. */
+  /** Labels and annotations of the job itself. */
   labels?: Record<string, string>;
+  annotations?: Record<string, string>;
   spec: TrainingJobSpec;
 }
 

@@ -1,4 +1,5 @@
-import { labels, telemetryPort } from '@hayate/crds/worker-config.ts';
+import { labels } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { NetworkPolicy } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 
@@ -24,7 +25,7 @@ export function desiredNetworkPolicy(job: Job): NetworkPolicy {
     spec: {
       podSelector,
       policyTypes: ['Ingress'],
-      ingress: [{ from: [{ podSelector }] }, { ports: [{ port: telemetryPort, protocol: 'TCP' }] }],
+      ingress: [{ from: [{ podSelector }] }, { ports: [{ port: portsOf(job.spec).metrics, protocol: 'TCP' }] }],
     },
   };
 }

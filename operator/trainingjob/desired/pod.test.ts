@@ -29,11 +29,10 @@ describe('desiredPod', () => {
     });
   });
 
-  it("keeps the template's fields but overrides reserved ones", () => {
+  it("keeps the template's fields", () => {
     const template = {
-      metadata: { labels: { team: 'a', 'hayate.dev/job': 'mine' }, annotations: { note: 'x' } },
+      metadata: { labels: { team: 'a' }, annotations: { note: 'x' } },
       spec: {
-        hostname: 'mine',
         nodeSelector: { gpu: 'yes' },
         containers: [
           { name: 'train', image: 'mine:2', command: ['node'], env: [{ name: 'A', value: '1' }] },
@@ -73,6 +72,17 @@ describe('desiredPod', () => {
     assert.partialDeepStrictEqual(worker?.livenessProbe, { periodSeconds: 2, failureThreshold: 15 });
     const livenessProbe = { httpGet: { port: 9464 }, periodSeconds: 60 };
     assert.deepEqual(probed([{ name: 'worker', livenessProbe }])?.livenessProbe, livenessProbe);
+  });
+
+  it('derives all ports from communication.port on the host network, and declares them', () => {
+    const job = jobWith({ processesPerWorker: 2, template: { spec: { hostNetwork: true } } });
+    const [worker] = desiredPod(job, 0, 1, 'w:1').spec.containers;
+    assert.deepEqual(
+      worker?.ports?.map((p) => p.containerPort),
+      [29_600, 29_603, 29_601, 29_602],
+    );
+    assert.equal(worker?.readinessProbe?.httpGet?.port, 29_603);
+    assert.deepEqual(worker?.env?.at(-1), { name: 'HAYATE_METRICS_PORT', value: '29603' });
   });
 
   it('uses the default image if the template has none', () => {

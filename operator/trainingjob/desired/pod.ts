@@ -6,9 +6,10 @@ import {
   configVariable,
   encodeWorkerConfig,
   labels,
-  telemetryPort,
+  metricsPortVariable,
   type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { Container, Pod, Volume } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
@@ -65,22 +66,28 @@ export function desiredPod(
 
 function workerContainer(job: Job, config: string, workerImage: string, template: Partial<Container>): Container {
   const resourceName = acceleratorOf(job.spec.workers);
-  const { port } = job.spec.communication;
+  const { control, allReduce, metrics } = portsOf(job.spec);
+  const isOnHost = job.spec.workers.template.spec?.['hostNetwork'] === true;
   const ports = [
-    { name: 'grpc', containerPort: port, protocol: 'TCP' },
-    { name: 'metrics', containerPort: telemetryPort, protocol: 'TCP' },
+    { name: 'control', containerPort: control, protocol: 'TCP' },
+    { name: 'metrics', containerPort: metrics, protocol: 'TCP' },
+    // The scheduler keeps pods with the same host ports apart only if they declare them.
+    ...(isOnHost ? allReduce.map((containerPort) => ({ containerPort, protocol: 'TCP' })) : []),
   ];
-  const kept = (template.ports ?? []).filter(
-    (p) => !ports.some((own) => own.name === p.name || own.containerPort === p.containerPort),
-  );
+  const variables = isOnHost ? [{ name: metricsPortVariable, value: String(metrics) }] : [];
+  const probe = (path: string) => ({
+    httpGet: { path, port: metrics, scheme: 'HTTP' },
+    periodSeconds: probeSeconds,
+    timeoutSeconds: probeSeconds,
+  });
   const gpus = { [resourceName]: String(job.spec.workers.processesPerWorker) };
   const limits = { ...(resourceName === '' ? {} : gpus), ...template.resources?.limits };
   return {
     ...template,
     name: template.name ?? defaultWorkerName,
     image: template.image ?? workerImage,
-    env: [...(template.env ?? []), { name: configVariable, value: config }],
-    ports: [...kept, ...ports],
+    env: [...(template.env ?? []), { name: configVariable, value: config }, ...variables],
+    ports: [...(template.ports ?? []), ...ports],
     ...(resourceName === '' ? {} : { resources: { ...template.resources, limits } }),
     // The worker writes its last report here.
     terminationMessagePath: '/dev/termination-log',
@@ -101,14 +108,6 @@ function workerContainer(job: Job, config: string, workerImage: string, template
 }
 
 const probeSeconds = 2;
-
-function probe(path: string) {
-  return {
-    httpGet: { path, port: telemetryPort, scheme: 'HTTP' },
-    periodSeconds: probeSeconds,
-    timeoutSeconds: probeSeconds,
-  };
-}
 
 function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, replacement?: Replacement): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;

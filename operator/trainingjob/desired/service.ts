@@ -1,10 +1,15 @@
-import { labels, telemetryPort } from '@hayate/crds/worker-config.ts';
+import { labels } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Service } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 
 /** The headless Service for worker DNS names. It publishes unready pods, because the rendezvous precedes readiness. */
 export function desiredService(job: Job): Service {
-  const port = job.spec.communication.port;
+  const { control, allReduce, metrics } = portsOf(job.spec);
+  // A service mesh reads the protocol from appProtocol or the name. It would parse `grpc` as cleartext HTTP/2.
+  const portOf = (appProtocol: string, name: string, port: number) => {
+    return { name: `${appProtocol}-${name}`, appProtocol, port, targetPort: port, protocol: 'TCP' };
+  };
   return {
     apiVersion: 'v1',
     kind: 'Service',
@@ -19,8 +24,9 @@ export function desiredService(job: Job): Service {
       publishNotReadyAddresses: true,
       selector: { [labels.job]: job.name },
       ports: [
-        { name: 'grpc', port, targetPort: port, protocol: 'TCP' },
-        { name: 'metrics', port: telemetryPort, targetPort: telemetryPort, protocol: 'TCP' },
+        portOf('tls', 'control', control),
+        portOf('http', 'metrics', metrics),
+        ...allReduce.map((port, index) => portOf('tcp', `all-reduce-${index}`, port)),
       ],
     },
   };

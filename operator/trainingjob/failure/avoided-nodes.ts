@@ -67,7 +67,11 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const conditions = pods.flatMap((pod) => pod.status?.conditions ?? []);
   const isBusy = conditions.some(({ message = '' }) => /Insufficient|cannot allocate all claims/.test(message));
-  if (!isBusy) return 0;
+  return isBusy ? recurringFaultMs(status, nowMs) : 0;
+}
+
+/** Time until no node has two recent device faults. */
+export function recurringFaultMs(status: TrainingJobStatus, nowMs: number): number {
   const faults = recentFailures(status, nowMs).filter(isDeviceFault);
   const recurred = faults.find((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));
   return recurred === undefined ? 0 : Date.parse(recurred.time) + avoidForMs - nowMs;

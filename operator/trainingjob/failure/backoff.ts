@@ -1,4 +1,4 @@
-import type { Failure, TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Job } from '../desired/labels.ts';
 
 const maxJitter = 0.2;
@@ -33,9 +33,14 @@ export function delaySeconds(
   return seconds;
 }
 
-/** Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes, less up to half as jitter. */
-export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, yields = 1): number {
-  return Math.round(Math.min(120_000, 10_000 * 2 ** (yields - 1)) * (1 - hashToUnit(`${yields}/${uid}`) / 2));
+/**
+ * Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes, less up to half as jitter. It starts
+ * at 2 s for quota, which the next job takes without waiting for a scheduler.
+ */
+export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
+  const { yields = 1, waitingFor } = scheduling ?? {};
+  const firstMs = waitingFor === 'Quota' ? 2000 : 10_000;
+  return Math.round(Math.min(120_000, firstMs * 2 ** (yields - 1)) * (1 - hashToUnit(`${yields}/${uid}`) / 2));
 }
 
 /** Hashes a string to a number in [0, 1) (FNV-1a). */

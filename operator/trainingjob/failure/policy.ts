@@ -12,8 +12,16 @@ const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'deadlineExceeded',
 ]);
 
-/** These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. */
-const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>(['evicted', 'exitCodeUnknown', 'noSpace']);
+/**
+ * These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. Once an
+ * evicted pod is gone, nothing tells it from any other deleted pod.
+ */
+const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
+  'evicted',
+  'podDeleted',
+  'exitCodeUnknown',
+  'noSpace',
+]);
 
 /** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
 export type RestartDecision =

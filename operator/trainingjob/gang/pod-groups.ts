@@ -24,7 +24,7 @@ function volcanoSpec({ spec: { workers } }: Job) {
 /** Source: volcano.sh/apis v1.14, pkg/apis/scheduling/v1beta1. */
 export const volcano: GangScheduler = {
   resource: { group: 'scheduling.volcano.sh', version: 'v1beta1', plural: 'podgroups' },
-  problem(_job, { availability }) {
+  problem({ availability }) {
     if (availability === 'served') return undefined;
     const message = `the PodGroup API of Volcano is ${availability}; install Volcano and upgrade the chart, or change its value gangScheduler`;
     return { reason: 'GangSchedulerUnavailable', message };

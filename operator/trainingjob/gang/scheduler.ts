@@ -4,19 +4,17 @@ import type { OptionalCache } from '../../kube/optional-api.ts';
 import type { Job } from '../desired/labels.ts';
 import type { ConditionReason } from '../reasons.ts';
 
-/** An integration with a component that admits or places all workers of a job, or none. All methods are pure. */
+/** An integration with a component that places all workers of a job, or none. All methods are pure. */
 export interface GangScheduler {
   /** The API whose objects the operator watches. A cluster need not serve it. */
   resource: Resource;
   /** Explains why the job cannot be submitted yet. */
-  problem?(job: Job, api: OptionalCache): { reason: ConditionReason; message: string } | undefined;
-  /** Name of the group that starts with `attempt`. Undefined if the job does not use this scheduler. */
-  groupName(job: Job, attempt: number): string | undefined;
-  /** The object of `resource` that represents a group, if the scheduler needs one. */
-  podGroup?(job: Job, group: string): KubeObject & { spec: object };
-  join(pod: Pod, group: string, job: Job): Pod;
-  /** True if this deleted pod still occupies its place in the group, so that a replacement would be rejected. */
-  blocksReplacement?(pod: Pod): boolean;
+  problem?(api: OptionalCache): { reason: ConditionReason; message: string } | undefined;
+  /** Name of the job's group. Undefined if the job does not use this scheduler. */
+  groupName(job: Job): string | undefined;
+  /** The object of `resource` that represents a group. */
+  podGroup(job: Job, group: string): KubeObject & { spec: object };
+  join(pod: Pod, group: string): Pod;
   /** The group that a pod has joined. */
   groupOf(pod: Pod): string | undefined;
 }

@@ -1,7 +1,7 @@
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
-import { telemetryPort } from '@hayate/crds/worker-config.ts';
+import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { maxActionsPerReconcile } from '../batches.ts';
@@ -66,7 +66,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const memberPods = members.map(({ pod }) => pod);
   if (needsAvoidedNodes(status.avoidedNodes, memberPods)) {
     const waitMs = capacityWaitMs(status, memberPods, observed.nowMs);
-    if (waitMs === 0) return allowAvoidedNodes(observed, job);
+    if (waitMs === 0) return allowAvoidedNodes(observed, job, status.avoidedNodes!.names);
     delaysMs.push(waitMs);
   }
 
@@ -163,7 +163,7 @@ function volumeCondition(
 }
 
 function reportSource(
-  { uid }: Job,
+  { uid, spec: jobSpec }: Job,
   attempt: number,
   members: readonly Member[],
   isRejoining: boolean,
@@ -173,14 +173,15 @@ function reportSource(
   if (address === undefined || zero?.state.kind !== 'running') return undefined;
   const others = members.flatMap(({ pod }) => (pod === zero.pod ? [] : pod));
   const other = others.find(({ spec }) => spec.nodeName !== zero.pod.spec.nodeName) ?? others[0];
+  const { metrics } = portsOf(jobSpec);
   return {
     uid,
     attempt,
     address,
-    port: publishedPort(zero.pod, telemetryPort),
+    port: publishedPort(zero.pod, metrics),
     ...((!zero.state.ready || isRejoining) && { isStarting: true }),
     ...(other?.status?.podIP && {
-      fallback: { address: other.status.podIP, port: publishedPort(other, telemetryPort) },
+      fallback: { address: other.status.podIP, port: publishedPort(other, metrics) },
     }),
   };
 }

@@ -1,14 +1,12 @@
 import assert from 'node:assert/strict';
 import type { OptionalCache } from '../../kube/optional-api.ts';
-import { Store } from '../../kube/store.ts';
-import { kueue } from '../gang/kueue.ts';
 import { native, volcano } from '../gang/pod-groups.ts';
 import type { GangScheduler } from '../gang/scheduler.ts';
 import { completeRestart, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 
 function clusterWith(scheduler: GangScheduler, availability: OptionalCache['availability'], spec: object = {}) {
   const cluster = new SimulatedCluster(specOf(spec));
-  const api = { availability, store: scheduler === kueue ? new Store() : cluster.podGroups };
+  const api = { availability, store: cluster.podGroups };
   cluster.gangs = [{ scheduler, api }];
   cluster.reconcile();
   const groups = () => [...new Set(cluster.pods.list().map((pod) => scheduler.groupOf(pod)))];
@@ -68,7 +66,6 @@ describe('a replacement pod', () => {
   for (const [name, scheduler, before] of [
     ['joins the native PodGroup', native, 'served'],
     ['joins the Volcano PodGroup', volcano, 'served'],
-    ['joins the Kueue pod group', kueue, 'served'],
     ['joins no PodGroup if the API appeared after the job started', native, 'missing'],
   ] as const) {
     it(name, () => {
@@ -81,19 +78,6 @@ describe('a replacement pod', () => {
       assert.deepEqual([cluster.podNames, groups()], [['vgg-w0-a1', 'vgg-w1-a2'], expected]);
     });
   }
-
-  it('is not created while Kueue counts a pod on a lost node', () => {
-    const { cluster } = clusterWith(kueue, 'served');
-    start(cluster);
-    const labels = { ...cluster.pod('vgg-w1-a1').metadata.labels, 'kueue.x-k8s.io/managed': 'true' };
-    cluster.change('vgg-w1-a1', {}, { labels, finalizers: ['kueue.x-k8s.io/managed'] });
-    cluster.evict('vgg-w1-a1', 'DeletionByTaintManager');
-    cluster.reconcile();
-    cluster.nowMs += 60_000;
-    cluster.reconcile();
-    assert.equal(cluster.condition('Restarting'), 'True RecoveryFailed');
-    assert.ok(!cluster.writes.includes('createPod vgg-w1-a2'));
-  });
 });
 
 describe('Volcano', () => {
@@ -107,42 +91,5 @@ describe('Volcano', () => {
     const spec = { minMember: 2, queue: 'gpus', priorityClassName: 'high' };
     assert.partialDeepStrictEqual(cluster.podGroups.get(`n/${groups()[0]}`), { spec });
     assert.equal(cluster.pod('vgg-w1-a1').spec.schedulerName, 'volcano');
-  });
-});
-
-describe('Kueue', () => {
-  const queued = { scheduling: { queueName: 'gpus' } };
-
-  it('gets no pods until it is installed and the queue exists', () => {
-    const { cluster, api } = clusterWith(kueue, 'missing', queued);
-    assert.deepEqual([cluster.condition('Running'), cluster.podNames], ['False GangSchedulerUnavailable', []]);
-    api.availability = 'served';
-    cluster.reconcile();
-    assert.deepEqual([cluster.condition('Running'), cluster.podNames], ['False QueueNotFound', []]);
-    api.store.put({ metadata: { namespace: 'n', name: 'gpus' } });
-    cluster.reconcile();
-    const { labels, annotations } = cluster.pod('vgg-w0-a1').metadata;
-    assert.equal(labels?.['kueue.x-k8s.io/queue-name'], 'gpus');
-    assert.deepEqual(annotations, {
-      'kueue.x-k8s.io/pod-group-total-count': '2',
-      'kueue.x-k8s.io/retriable-in-group': 'false',
-      'kueue.x-k8s.io/role-hash': 'worker',
-    });
-  });
-
-  it('gets a new pod group if all pods are recreated, or the job is', () => {
-    const { cluster, groups } = clusterWith(kueue, 'forbidden', queued);
-    assert.deepEqual(groups(), ['vgg-a1-job-1']);
-    for (const name of cluster.podNames) cluster.terminate(name, 137);
-    completeRestart(cluster);
-    assert.deepEqual(groups(), ['vgg-a2-job-1']);
-    assert.equal(kueue.groupName({ ...cluster.observe()!.job!, uid: 'other' }, 1), 'vgg-a1-other');
-  });
-
-  it("gets the job's Kueue labels, but no others", () => {
-    const { cluster } = clusterWith(kueue, 'served');
-    const job = { ...cluster.observe()!.job!, labels: { 'kueue.x-k8s.io/priority-class': 'high', team: 'a' } };
-    const { labels } = kueue.join(cluster.pod('vgg-w0-a1'), 'group', job).metadata;
-    assert.deepEqual([labels?.['kueue.x-k8s.io/priority-class'], labels?.['team']], ['high', undefined]);
   });
 });

@@ -5,7 +5,7 @@ import type { Job } from '../desired/labels.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import type { Observed } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
-import { abandonRecovery, restartWithoutPodGroup } from '../status/end-attempt.ts';
+import { restartWithoutPodGroup } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
 
 /** Puts the pods that `plan` creates into the job's group, or withholds them while the job cannot be submitted. */
@@ -16,11 +16,11 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   const otherActions = plan.actions.filter(({ kind }) => kind !== 'createPod');
   const createsPods = otherActions.length < plan.actions.length;
   if (pending.length === 0 && !createsPods) return plan;
-  const newGroup = scheduler.groupName(job, observed.status.attempt ?? 0);
+  const newGroup = scheduler.groupName(job);
   if (newGroup === undefined) return plan;
 
   // A job with scheduled pods has been admitted already.
-  const problem = pending.length === members.length ? scheduler.problem?.(job, api) : undefined;
+  const problem = pending.length === members.length ? scheduler.problem?.(api) : undefined;
   if (problem !== undefined) {
     const isNew = conditionOf(observed.status, 'Running')?.reason !== problem.reason;
     const status = completeStatus(observed, plan.status, [{ type: 'Running', status: false, ...problem }]);
@@ -31,19 +31,14 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   // A replacement follows the surviving pods: alone in a new group, it would never reach the minimum size.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
-  const predecessors = observed.pods.filter((pod) => !isActive(pod) && scheduler.groupOf(pod) === group);
-  const stuck = predecessors.find((pod) => scheduler.blocksReplacement?.(pod));
-  if (stuck !== undefined && createsPods)
-    return abandonRecovery(observed, job, `the queue still counts ${stuck.metadata.name}`);
-  const podGroup = scheduler.podGroup?.(job, group);
-  if (podGroup !== undefined && api.availability !== 'served') {
+  if (api.availability !== 'served') {
     return pending.some((pod) => scheduler.groupOf(pod) !== undefined) ? restartWithoutPodGroup(observed, job) : plan;
   }
   const actions = plan.actions.map(
-    (action): Action =>
-      action.kind === 'createPod' ? { ...action, pod: scheduler.join(action.pod, group, job) } : action,
+    (action): Action => (action.kind === 'createPod' ? { ...action, pod: scheduler.join(action.pod, group) } : action),
   );
-  if (podGroup === undefined || api.store.get(`${job.namespace}/${group}`) !== undefined) return { ...plan, actions };
+  if (api.store.get(`${job.namespace}/${group}`) !== undefined) return { ...plan, actions };
+  const podGroup = scheduler.podGroup(job, group);
   return { ...plan, actions: [{ kind: 'createPodGroup', resource: scheduler.resource, podGroup }, ...actions] };
 }
 

@@ -16,20 +16,30 @@ const maxQuotaWakeUps = 8;
 
 /**
  * A waiting job gets no watch event when another job competes for its resources or frees them. This requeues it when
- * another job starts to wait, or when a pod of its namespace ends.
+ * another job starts or stops waiting, or when a pod of its namespace ends.
  */
 export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
-  jobs.onChange((change) => {
-    const shortage = shortageIndex(change.object);
-    if (change.kind !== 'update' || shortage === undefined || shortage === shortageIndex(change.before)) return;
-    for (const job of jobs.store.list()) if (shortageIndex(job) !== undefined && hasPods(job)) queue.add(keyOf(job));
-  });
-  pods.onChange(({ kind, object: pod }) => {
-    if (kind !== 'delete' && isActive(pod)) return;
-    const waiting = waitingJobs(jobs.store, 'Quota', pod.metadata.namespace).filter((job) => !isBackingOff(job));
+  const retryQuota = (namespace: string | undefined) => {
+    const waiting = waitingJobs(jobs.store, 'Quota', namespace).filter((job) => !isBackingOff(job));
     const oldest = waiting.sort((a, b) => (isOlder(a, b) ? -1 : 1)).slice(0, maxQuotaWakeUps);
     for (const [position, job] of oldest.entries()) queue.addAfter(keyOf(job), (position + 1) * quotaStaggerMs);
     // The oldest job retries quickly, in case the quota controller lags.
     if (oldest[0] !== undefined) queue.forget(keyOf(oldest[0]));
+  };
+  jobs.onChange((change) => {
+    if (change.kind !== 'update') return;
+    const [before, after] = [shortageIndex(change.before), shortageIndex(change.object)];
+    if (before === after) return;
+    if (after !== undefined) wakeHolders(jobs, queue);
+    // A job has got its quota, so there may be some left for the next.
+    else if (before !== 'Nodes') retryQuota(change.object.metadata.namespace);
   });
+  pods.onChange(({ kind, object: pod }) => {
+    if (kind === 'delete' || !isActive(pod)) retryQuota(pod.metadata.namespace);
+  });
+}
+
+/** Requeues the waiting jobs that have pods, since they may have to yield now. */
+export function wakeHolders(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
+  for (const job of jobs.store.list()) if (shortageIndex(job) !== undefined && hasPods(job)) queue.add(keyOf(job));
 }

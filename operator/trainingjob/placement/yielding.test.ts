@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { SharedCluster } from '../testing/shared-cluster.ts';
+import { SharedCluster, type Tenant } from '../testing/shared-cluster.ts';
 
 const running = ({ jobs }: SharedCluster) => jobs.map(({ status }) => status.phase === 'Running');
 const podCounts = ({ jobs }: SharedCluster) => jobs.map(({ podNames }) => podNames.length);
@@ -30,10 +30,56 @@ describe('a partially placed job', () => {
     assert.deepEqual(podCounts(cluster), [4, 4, 0, 0, 0, 0]);
   });
 
+  it('fills a quota within 20 s among twenty jobs', () => {
+    const cluster = new SharedCluster(Array<number>(20).fill(4), { gpus: 24, quota: 24 });
+    cluster.advance(20);
+    assert.equal(running(cluster).filter(Boolean).length, 6);
+  });
+
   it('yields to a younger job if it can never fit', () => {
     const cluster = new SharedCluster([9, 6], { gpus: 8, quota: 99 });
     cluster.advance(30);
     assert.deepEqual(running(cluster), [false, true]);
+  });
+
+  it('keeps its survivors and a pending pod while a job waits that fits nowhere', () => {
+    const cluster = new SharedCluster([4, { replicas: 1, pool: 'other', gpusPerWorker: 16 }], { gpus: 4, quota: 99 });
+    const spot = cluster.jobs[0]!;
+    cluster.advance(3);
+    cluster.drain(spot, 'vgg-w1-a1');
+    cluster.advance(120);
+    const pods = ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a1', 'vgg-w3-a1'];
+    assert.deepEqual(spot.podNames, pods);
+    cluster.limits.gpus = 5;
+    cluster.advance(1);
+    assert.deepEqual([spot.status.phase, spot.podNames], ['Running', pods]);
+  });
+
+  it('is not affected by an unrelated job', () => {
+    const unrelated = fc.record({
+      replicas: fc.integer({ min: 1, max: 4 }),
+      isOldest: fc.boolean(),
+      gpusPerWorker: fc.constantFrom(1, 2, 16),
+      pool: fc.constantFrom('main', 'other'),
+    });
+    const sizes = fc.array(fc.integer({ min: 2, max: 4 }), { minLength: 1, maxLength: 3 });
+    const amount = fc.integer({ min: 3, max: 8 });
+    const limits = fc.record({ gpus: amount, quota: amount, hidesNodes: fc.boolean() });
+    const property = fc.property(sizes, unrelated, limits, (sizes, other, limits) => {
+      // Only the nodes reveal that a job of the same pool fits on none of them.
+      fc.pre(other.pool === 'other' || (other.gpusPerWorker > 1 && !limits.hidesNodes));
+      const podWrites = (tenants: (number | Tenant)[]) => {
+        const cluster = new SharedCluster(tenants, limits);
+        const jobs = cluster.jobs.slice(0, sizes.length);
+        cluster.advance(15);
+        const victim = jobs.find(({ status }) => status.phase === 'Running');
+        if (victim !== undefined) cluster.drain(victim, victim.podNames[0]!);
+        cluster.advance(25);
+        return jobs.map(({ writes }) => writes.filter((write) => write.includes('Pod')));
+      };
+      assert.deepEqual(podWrites([...sizes, { ...other, namespace: 'other' }]), podWrites(sizes));
+    });
+    fc.assert(property, { numRuns: 25 });
   });
 
   it('never keeps a job that fits from finishing, despite operator crashes', () => {

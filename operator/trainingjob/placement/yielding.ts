@@ -6,6 +6,7 @@ import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
 import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
 import { yieldToOthers } from '../status/end-attempt.ts';
+import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
 
 /** How long a job keeps its pods without placing another one, by its age among the competing jobs. */
@@ -29,17 +30,23 @@ export function withYielding(observed: Observed, planned: Plan): Plan {
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
-  const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined).length;
-  const competitors = [
-    ...(scheduled > 0 ? observed.waitingJobs('Nodes') : []),
-    ...(active.length > 0 ? observed.waitingJobs('Quota') : []),
-    // An older job in backoff has had its turn.
-  ].filter((other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)));
+  const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined);
+  // An older job in backoff has had its turn.
+  const waitingFor = (shortage: Shortage, held: readonly Pod[]) =>
+    (held.length === 0 ? [] : observed.waitingJobs(shortage)).filter(
+      (other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)),
+    );
+  const forQuota = waitingFor('Quota', active).filter((other) => holdsQuotaOf(other, active));
+  const forNodes = waitingFor('Nodes', scheduled).filter((other) => holdsNodesOf(other, scheduled, observed));
+  const competitors = [...forQuota, ...forNodes];
   if (competitors.length === 0) return plan;
 
+  // No autoscaler adds quota, and pods that have never trained are cheap to create again.
+  const isBehind =
+    scheduling.waitingFor === 'Quota' && !plan.status.recovery && forQuota.some((other) => isOlder(other, stored));
   // The counts are part of the name, so that each placed pod restarts the delay.
-  const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled}`, 0);
-  const leftMs = holdMsOf(stored, competitors) - stalledMs;
+  const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled.length}`, 0);
+  const leftMs = (isBehind ? 0 : holdMsOf(stored, competitors)) - stalledMs;
   if (leftMs > 0) return { ...plan, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
   const cause = conditionOf(plan.status, 'Running')?.message ?? '';
   return yieldToOthers({ ...observed, status: plan.status }, job, cause);

@@ -78,12 +78,12 @@ export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
 /** Ends an attempt that blocks other jobs. A yield is part of queueing, so `status.restarts` does not count it. */
 export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan {
   const { status, nowMs } = observed;
-  const yields = (status.scheduling?.yields ?? 0) + 1;
-  const nextTime = new Date(nowMs + yieldBackoffMs(job, yields)).toISOString();
+  const scheduling = { ...status.scheduling, yields: (status.scheduling?.yields ?? 0) + 1 };
+  const nextTime = new Date(nowMs + yieldBackoffMs(job, scheduling)).toISOString();
   const message = `released all pods for other waiting jobs until ${nextTime}; ${cause}`;
   const plan = restartUncounted(observed, job, 'Yielded', message, nextTime);
   const restarts = { counted: 0, ...status.restarts, nextTime };
-  return { ...plan, status: { ...plan.status, restarts, scheduling: { ...status.scheduling, yields } } };
+  return { ...plan, status: { ...plan.status, restarts, scheduling } };
 }
 
 /** Ends an attempt whose pending pods would wait for their PodGroup forever. Not counted as a failure. */
@@ -93,9 +93,8 @@ export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
 }
 
 /** Ends an attempt that does not fit without its avoided nodes, since pod affinity is immutable. Not counted. */
-export function allowAvoidedNodes(observed: Observed, job: Job): Plan {
-  const names = observed.status.avoidedNodes?.names.join(', ');
-  const message = `the workers are unschedulable without ${names}; the next attempt may use these nodes despite recent failures`;
+export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly string[]): Plan {
+  const message = `the workers are unschedulable without ${names.join(', ')}; the next attempt may use these nodes despite recent failures`;
   const plan = restartUncounted(observed, job, avoidedNodesNeeded, message, new Date(observed.nowMs).toISOString());
   const recovery = observed.status.recovery && keepRunningPods(observed, job);
   return recovery ? { ...plan, status: { ...plan.status, recovery } } : plan;
@@ -119,7 +118,7 @@ export function restartForCredentials(observed: Observed, job: Job): Plan {
   return restartUncounted(observed, job, 'CredentialsMissing', message, new Date(observed.nowMs).toISOString());
 }
 
-function restartUncounted(
+export function restartUncounted(
   observed: Observed,
   job: Job,
   reason: ConditionReason,

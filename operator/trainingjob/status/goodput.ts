@@ -45,13 +45,17 @@ function initialGoodput(time: string): Goodput {
   return { ...totals, time, state: 'Queued' };
 }
 
+/** Restarts that do not recover from a failure. */
+const queueingReasons = /^(Yielded|PartiallyScheduled|Queued|Preempted|Deactivated|WorkloadDeleted)$/;
+
 function stateOf(status: TrainingJobStatus, pods: readonly Pod[]): GoodputState | undefined {
   if (isFinished(status)) return undefined;
   if (isTrue(status, 'Suspended')) return 'Suspended';
   if (isTrue(status, 'Running')) return 'Training';
-  if (status.scheduling?.waitingFor || pods.some(({ spec }) => spec.schedulingGates?.length)) return 'Queued';
+  if (status.phase === 'Queued' || status.scheduling?.waitingFor) return 'Queued';
+  if (pods.some(({ spec }) => spec.schedulingGates?.length)) return 'Queued';
   const reason = conditionOf(status, 'Restarting')?.reason;
-  if (isTrue(status, 'Restarting') && reason !== 'Yielded' && reason !== 'PartiallyScheduled') return 'Recovering';
+  if (isTrue(status, 'Restarting') && !queueingReasons.test(reason ?? '')) return 'Recovering';
   const scheduled = pods.filter((pod) => !pod.metadata.deletionTimestamp && scheduledMs(pod) !== undefined);
   return scheduled.length === status.workers?.desired ? 'Starting' : 'Queued';
 }

@@ -9,8 +9,9 @@ import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
-import { type Observed, observe, type StoredJob } from '../observe.ts';
+import { type Caches, type Observed, observe, type StoredJob } from '../observe.ts';
 import { planJob, planOutcome } from '../plan.ts';
+import type { SimulatedKueue } from './simulated-kueue.ts';
 
 const key = 'n/vgg';
 const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1', serviceAccount: 'n/hayate-operator' };
@@ -45,6 +46,8 @@ export class SimulatedCluster {
   admitPod: () => ApiError | undefined = () => undefined;
   gangs: GangIntegration[] = [];
   jobDefaults: JobDefaults | undefined;
+  kueue: SimulatedKueue | undefined;
+  nodes: Caches['nodes'];
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   #version = 0;
 
@@ -80,14 +83,14 @@ export class SimulatedCluster {
 
   plan(): Plan | undefined {
     const observed = this.observe();
-    return observed && planJob(observed, { ...settings, gangs: this.gangs, jobDefaults: this.jobDefaults });
+    return observed && planJob(observed, this.#settings());
   }
 
   /** Runs one reconcile that crashes after `writes` writes. Returns the number of planned writes. */
   reconcileOnce(writes = Number.POSITIVE_INFINITY): number {
     const observed = this.observe();
     if (observed === undefined) return 0;
-    const plan = planJob(observed, { ...settings, gangs: this.gangs, jobDefaults: this.jobDefaults });
+    const plan = planJob(observed, this.#settings());
     if (plan.credentialsRequest !== undefined) {
       const { attempt, reusable } = plan.credentialsRequest;
       plan.status.credentials = reusable ?? { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest' };
@@ -186,6 +189,10 @@ export class SimulatedCluster {
     this.pods.remove(this.pod(name));
   }
 
+  #settings() {
+    return { ...settings, gangs: this.gangs, kueue: this.kueue, jobDefaults: this.jobDefaults };
+  }
+
   #perform(action: Action): void {
     switch (action.kind) {
       case 'createService':
@@ -197,6 +204,16 @@ export class SimulatedCluster {
       case 'createPodGroup':
         this.podGroups.put(action.podGroup);
         break;
+      case 'createWorkload':
+        this.kueue!.workloads.store.put(action.workload);
+        break;
+      case 'patchWorkload':
+        this.kueue!.patch(action.patch);
+        break;
+      case 'deleteWorkload':
+        this.kueue!.workloads.store.replace([]);
+        break;
+      case 'patchPod':
       case 'patchNetworkPolicy':
       case 'patchService':
         break;

@@ -30,7 +30,11 @@ export class FakeNodes {
       kind: 'Node',
       status: { capacity, conditions: [{ type: 'Ready', status: 'True' }] },
     };
-    await apply(...Array.from({ length: count }, (_, index) => ({ ...node, metadata: { name: `fake-${index}` } })));
+    const metadataOf = (index: number) => {
+      const name = `fake-${index}`;
+      return { name, labels: { 'kubernetes.io/hostname': name, pool: 'fake', rack: `r${index % 2}` } };
+    };
+    await apply(...Array.from({ length: count }, (_, index) => ({ ...node, metadata: metadataOf(index) })));
     this.pods.onChange(({ kind, object: pod }) => {
       if (kind === 'delete' || pod.spec.nodeName === undefined) return;
       this.#sync(pod, pod.spec.nodeName).catch((error: unknown) => {

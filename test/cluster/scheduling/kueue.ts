@@ -4,7 +4,7 @@ import path from 'node:path';
 import { apply, kubectl, run } from '../kubernetes.ts';
 import { files, until, untilReady } from './control-plane.ts';
 
-const apiVersion = 'kueue.x-k8s.io/v1beta2';
+export const apiVersion = 'kueue.x-k8s.io/v1beta2';
 /** Kueue reads a certificate from this fixed path, so it gets a private /etc. */
 const certDir = '/etc/kueue/metrics/certs';
 const script = `mount -t tmpfs tmpfs /etc && mkdir -p ${certDir} &&
@@ -22,49 +22,75 @@ const configuration = {
   featureGates: { VisibilityOnDemand: false },
 };
 
-/** Installs Kueue's CRDs and pod webhooks, and runs its manager as a local process. */
-export async function spawnKueue(): Promise<ChildProcess> {
+/** Installs Kueue's CRDs. */
+export async function installKueue(): Promise<void> {
   const binary = (await run('sh', ['-c', 'command -v kueue'])).trim();
-  await kubectl('create', `--filename=${binary}-crds`);
+  await kubectl('apply', '--server-side', `--filename=${binary}-crds`);
   const discovered = () => kubectl('api-resources', '--api-group=kueue.x-k8s.io', '--output=name').catch(() => '');
   await until(
     'the CRDs',
     async () => (await discovered()).trim().split('\n').length === readdirSync(`${binary}-crds`).length,
   );
+}
+
+/** Removes the webhooks and the Workload API. The queues stay, because only Kueue removes their finalizers. */
+export async function removeKueue(): Promise<void> {
+  await kubectl('delete', 'mutatingwebhookconfiguration,validatingwebhookconfiguration', 'kueue');
+  await kubectl('delete', 'crd', 'workloads.kueue.x-k8s.io');
+}
+
+/** Runs Kueue's manager as a local process, and registers its webhooks for pods and Workloads. */
+export async function spawnKueue(): Promise<ChildProcess> {
   writeFileSync(path.join(files, 'kueue.json'), JSON.stringify(configuration));
   const kueue = spawn('unshare', ['--mount', 'sh', '-c', script], { cwd: files, stdio: 'inherit' });
   process.once('exit', () => kueue.kill());
   await untilReady('http://127.0.0.1:8081').catch((cause: unknown) => {
     throw new Error(readFileSync(path.join(files, 'log/kueue.log'), 'utf8').slice(-2000), { cause });
   });
-  await apply(podWebhook('Mutating', 'mutate', ['CREATE']), podWebhook('Validating', 'validate', ['CREATE', 'UPDATE']));
+  await apply(webhooks('Mutating', 'mutate', ['CREATE']), webhooks('Validating', 'validate', ['CREATE', 'UPDATE']));
   return kueue;
 }
 
-function podWebhook(kind: string, verb: string, operations: string[]): object {
+function webhooks(kind: string, verb: string, operations: string[]): object {
   const caBundle = readFileSync(path.join(files, 'pki/apiserver.crt'), 'base64');
-  const webhook = {
-    name: 'pods.kueue.x-k8s.io',
+  const webhook = (group: string, version: string, singular: string) => ({
+    name: `${singular}s.kueue.x-k8s.io`,
     admissionReviewVersions: ['v1'],
     sideEffects: 'None',
-    clientConfig: { url: `https://10.99.0.1:9443/${verb}--v1-pod`, caBundle },
-    rules: [{ apiGroups: [''], apiVersions: ['v1'], resources: ['pods'], operations }],
-  };
+    clientConfig: {
+      url: `https://10.99.0.1:9443/${verb}-${group.replaceAll('.', '-')}-${version}-${singular}`,
+      caBundle,
+    },
+    rules: [
+      {
+        apiGroups: [group],
+        apiVersions: [version],
+        resources: group ? ['workloads', 'workloads/status'] : ['pods'],
+        operations,
+      },
+    ],
+  });
   return {
     apiVersion: 'admissionregistration.k8s.io/v1',
     kind: `${kind}WebhookConfiguration`,
     metadata: { name: 'kueue' },
-    webhooks: [webhook],
+    webhooks: [webhook('', 'v1', 'pod'), webhook('kueue.x-k8s.io', 'v1beta2', 'workload')],
   };
 }
 
-/** Creates a LocalQueue in the default namespace with a quota of `gpus`. */
-export function createQueue(name: string, gpus: number): Promise<void> {
+/** Creates a LocalQueue in the default namespace with a quota of `gpus`, in which jobs preempt by priority. */
+export function createQueue(name: string, gpus: number, flavor: object): Promise<void> {
   const flavors = [{ name, resources: [{ name: 'nvidia.com/gpu', nominalQuota: gpus }] }];
   const resourceGroups = [{ coveredResources: ['nvidia.com/gpu'], flavors }];
+  const preemption = { withinClusterQueue: 'LowerPriority' };
   return apply(
-    { apiVersion, kind: 'ResourceFlavor', metadata: { name } },
-    { apiVersion, kind: 'ClusterQueue', metadata: { name }, spec: { namespaceSelector: {}, resourceGroups } },
+    { apiVersion, kind: 'ResourceFlavor', metadata: { name }, spec: flavor },
+    {
+      apiVersion,
+      kind: 'ClusterQueue',
+      metadata: { name },
+      spec: { namespaceSelector: {}, resourceGroups, preemption },
+    },
     { apiVersion, kind: 'LocalQueue', metadata: { name }, spec: { clusterQueue: name } },
   );
 }

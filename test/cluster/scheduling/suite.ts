@@ -1,42 +1,26 @@
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
-import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { labels } from '@hayate/crds/worker-config.ts';
+import { setTimeout } from 'node:timers/promises';
+import { resource } from '@hayate/crds/trainingjob.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
 import { gpuJob, spawnOperator, stop, until } from './control-plane.ts';
-import { FakeNodes, reflectorOf } from './fake-nodes.ts';
-import { createQueue, spawnKueue } from './kueue.ts';
+import {
+  boundPodsOf,
+  finish,
+  jobs,
+  nodes,
+  podsOf,
+  reasonOf,
+  replaceOneWorker,
+  running,
+  statusOf,
+  submit,
+  untilRunning,
+} from './fixture.ts';
 
 const rounds = Number(process.env['HAYATE_TEST_ROUNDS'] ?? 1);
 const progressSeconds = 30;
-
-const nodes = new FakeNodes();
-const jobs = reflectorOf<TrainingJob>(resource);
-
-const statusOf = (job: string) => jobs.store.get(`default/${job}`)?.status ?? {};
-const reasonOf = (job: string) => conditionOf(statusOf(job), 'Running')?.reason;
-const podsOf = (job: string) => nodes.pods.store.list().filter(({ metadata }) => metadata.labels?.[labels.job] === job);
-const boundPodsOf = (job: string) => podsOf(job).filter(({ spec }) => spec.nodeName !== undefined);
-const running = () =>
-  jobs.store.list().flatMap(({ metadata, status }) => (status?.phase === 'Running' ? metadata.name : []));
-const untilRunning = (job: string) => until(`${job} to run`, () => running().includes(job));
-const finish = (job: string) => Promise.all(podsOf(job).map((pod) => nodes.terminate(pod, 0)));
-/** Creates the jobs concurrently, so that their pods interleave. */
-const submit = (names: string[], replicas: number, spec?: object) =>
-  Promise.all(names.map((name) => client.create(resource, gpuJob(name, replicas, spec))));
-
-/** Fails one worker with a device fault, and asserts that only its pod is replaced, on another node. */
-async function replaceOneWorker(job: string): Promise<void> {
-  const [victim, ...survivors] = podsOf(job);
-  await nodes.terminate(victim!, 18);
-  await until('the recovery', () => statusOf(job).attempt === 2 && running().includes(job));
-  await until('the removal of the failed pod', () => podsOf(job).length === survivors.length + 1);
-  const added = podsOf(job).filter((pod) => !survivors.some(({ metadata }) => metadata.uid === pod.metadata.uid));
-  assert.equal(added.length, 1);
-  assert.notEqual(added[0]?.spec.nodeName, victim?.spec.nodeName);
-  assert.deepEqual(added[0]?.spec.schedulingGroup, victim?.spec.schedulingGroup);
-}
 
 async function failOnFullCluster(): Promise<void> {
   await submit(['all'], 32);
@@ -44,22 +28,6 @@ async function failOnFullCluster(): Promise<void> {
   await nodes.terminate(podsOf('all')[0]!, 18);
   await until('the fallback', () => statusOf('all').avoidedNodes?.required === false && running().includes('all'));
 }
-
-before(() => nodes.start(4));
-
-afterEach(async function () {
-  if (this.currentTest?.state === 'failed') {
-    console.error(await kubectl('get', 'pods,resourcequotas', '--output=wide'));
-    for (const { metadata, status } of jobs.store.list()) console.error(metadata.name, JSON.stringify(status));
-  }
-  nodes.faults.clear();
-  // The garbage collector discovers a new CRD only after up to 30 s.
-  await kubectl('delete', 'trainingjobs,resourcequotas', '--all', '--wait=false');
-  await until('the removal of all pods', async () => {
-    await kubectl('delete', '--raw=/api/v1/namespaces/default/pods');
-    return nodes.pods.store.list().length + jobs.store.list().length === 0;
-  });
-});
 
 describe('32 GPUs without a gang scheduler', () => {
   let operator: ChildProcess;
@@ -75,21 +43,93 @@ describe('32 GPUs without a gang scheduler', () => {
       await until('a running job', () => running().length === 1, progressSeconds);
     });
 
-    it(`run two of six jobs of 4 under a quota of 8 without deadlock (round ${round})`, async () => {
-      const spec = { hard: { 'requests.nvidia.com/gpu': 8 } };
+    it(`fill a quota of 24 with twenty jobs of 4 without deadlock (round ${round})`, async () => {
+      const spec = { hard: { 'requests.nvidia.com/gpu': 24 } };
       await apply({ apiVersion: 'v1', kind: 'ResourceQuota', metadata: { name: 'gpus' }, spec });
       await kubectl('wait', 'resourcequota/gpus', '--for=jsonpath={.status.used}');
       await submit(
-        Array.from({ length: 6 }, (_, index) => `sweep-${round}-${index}`),
+        Array.from({ length: 20 }, (_, index) => `sweep-${round}-${index}`),
         4,
       );
-      await until(
-        'two running jobs',
-        () => running().length === 2 && nodes.pods.store.list().length === 8,
-        progressSeconds,
-      );
+      const isFull = () => running().length === 6 && nodes.pods.store.list().length === 24;
+      console.log(`      full after ${(await until('six running jobs', isFull, progressSeconds)).toFixed(1)} s`);
     });
   }
+
+  it('keep the survivors of a drained job while an unrelated job waits', async () => {
+    const inRack = (rack: string, replicas: number, processesPerWorker: number) => ({
+      workers: {
+        replicas,
+        processesPerWorker,
+        resourceName: 'nvidia.com/gpu',
+        template: { spec: { nodeSelector: { rack } } },
+      },
+      training: { program: { builtin: 'mnist' }, globalBatchSize: 16, steps: 1000 },
+      failurePolicy: { maxRestarts: 0 },
+    });
+    await submit(['spot'], 2, inRack('r0', 2, 8));
+    await untilRunning('spot');
+    await submit(['elsewhere'], 1, inRack('r1', 1, 16));
+    await submit(['too-large'], 1, inRack('r0', 1, 16));
+    const [victim, survivor] = podsOf('spot');
+    await kubectl('cordon', victim!.spec.nodeName!);
+    // The operator never sees the pod terminate.
+    await kubectl('delete', 'pod', victim!.metadata.name, '--force');
+    await until('the verdict of the scheduler', () => reasonOf('spot') === 'Waiting');
+    // Longer than any job holds its pods against a competitor.
+    await setTimeout(11_000);
+    assert.equal(podsOf('spot').length, 2);
+    await kubectl('uncordon', victim!.spec.nodeName!);
+    await untilRunning('spot');
+    assert.equal(statusOf('spot').attempt, 2);
+    assert.ok(podsOf('spot').some(({ metadata }) => metadata.uid === survivor!.metadata.uid));
+  });
+
+  it('name an admission webhook that is down, and start once it is gone', async () => {
+    const webhook = {
+      name: 'down.example.com',
+      admissionReviewVersions: ['v1'],
+      sideEffects: 'None',
+      clientConfig: { url: 'https://127.0.0.1:1/' },
+      rules: [{ apiGroups: [''], apiVersions: ['v1'], resources: ['pods'], operations: ['CREATE'] }],
+    };
+    const kind = 'ValidatingWebhookConfiguration';
+    await apply({
+      apiVersion: 'admissionregistration.k8s.io/v1',
+      kind,
+      metadata: { name: 'down' },
+      webhooks: [webhook],
+    });
+    const probe = () => kubectl('run', 'probe', '--image=none', '--dry-run=server');
+    await until('the webhook', () =>
+      probe().then(
+        () => false,
+        () => true,
+      ),
+    );
+    await submit(['refused'], 2);
+    await until('the refusal', () => reasonOf('refused') === 'Rejected');
+    assert.match(conditionOf(statusOf('refused'), 'Running')!.message, /webhook "down.example.com"/);
+    await until('an event', async () => /down.example.com/.test(await kubectl('events', '--for=trainingjob/refused')));
+    await kubectl('delete', kind, 'down');
+    await untilRunning('refused');
+  });
+
+  it("share a node's host network between jobs with different ports", async () => {
+    const spec = { hostNetwork: true, nodeSelector: { 'kubernetes.io/hostname': 'fake-0' } };
+    const onHost = (port: number) => ({ workers: { replicas: 1, template: { spec } }, communication: { port } });
+    await Promise.all([submit(['host-a'], 1, onHost(29_600)), submit(['host-b'], 1, onHost(29_700))]);
+    await until('two running jobs', () => running().length === 2);
+    await submit(['host-c'], 1, onHost(29_601));
+    await until('the verdict of the scheduler', () => reasonOf('host-c') === 'Waiting');
+    assert.match(conditionOf(statusOf('host-c'), 'Running')!.message, /free ports.*communication\.port/);
+  });
+
+  it('refuse a readinessProbe on apply', async () => {
+    const containers = [{ name: 'worker', readinessProbe: { exec: { command: ['true'] } } }];
+    const job = gpuJob('probed', 1, { workers: { replicas: 1, template: { spec: { containers } } } });
+    await assert.rejects(client.create(resource, job), /remove the readinessProbe/);
+  });
 
   it('move a job off a node that fails every worker', async () => {
     nodes.faults.set('fake-2', 18);
@@ -104,12 +144,11 @@ describe('32 GPUs without a gang scheduler', () => {
 
 describe('32 GPUs with native PodGroups', () => {
   let operator: ChildProcess;
-  let kueue: ChildProcess | undefined;
   before(async () => {
     operator = await spawnOperator('auto');
     jobs.start();
   });
-  after(() => Promise.all([stop(operator), stop(kueue)]));
+  after(() => stop(operator));
 
   it('run two jobs of 20 in turn, and the waiting one holds no GPU', async () => {
     await submit(['left', 'right'], 20);
@@ -124,31 +163,4 @@ describe('32 GPUs with native PodGroups', () => {
   });
 
   it('use an avoided node again if the job needs all nodes', failOnFullCluster);
-
-  it('and Kueue admit jobs in turn, once Kueue and the queue exist', async () => {
-    const queued = { scheduling: { queueName: 'gpus' } };
-    await submit(['first'], 4, queued);
-    await until('a report of the missing API', () => reasonOf('first') === 'GangSchedulerUnavailable');
-    kueue = await spawnKueue();
-    await until('a report of the missing queue', () => reasonOf('first') === 'QueueNotFound');
-    await createQueue('gpus', 6);
-    await untilRunning('first');
-
-    await submit(['second'], 4, queued);
-    await until('gated pods', () => reasonOf('second') === 'Waiting' && podsOf('second').length === 4);
-    await submit(['cancelled'], 4, queued);
-    await until('gated pods', () => podsOf('cancelled').length === 4);
-    await client.mergePatch(resource, 'default', 'cancelled', { spec: { suspend: true } });
-    await until('the release of the gated pods', () => podsOf('cancelled').length === 0);
-    await replaceOneWorker('first');
-    assert.deepEqual([boundPodsOf('second'), statusOf('second').goodput?.state], [[], 'Queued']);
-
-    await client.mergePatch(resource, 'default', 'first', { spec: { suspend: true } });
-    await untilRunning('second');
-    await client.mergePatch(resource, 'default', 'first', { spec: { suspend: false } });
-    await until('the requeued pods', () => statusOf('first').attempt === 3 && podsOf('first').length === 4);
-    await finish('second');
-    await untilRunning('first');
-    assert.partialDeepStrictEqual(statusOf('first'), { attempt: 3, avoidedNodes: { required: true } });
-  });
 });

@@ -1,0 +1,91 @@
+import type { Pod } from './core.ts';
+import type { KubeObject, Resource } from './object.ts';
+import type { OptionalCache } from './optional-api.ts';
+
+/* The parts of Kueue's API that the operator uses. Source: sigs.k8s.io/kueue v0.19, apis/kueue/v1beta2. */
+
+export const kueueGroup = 'kueue.x-k8s.io';
+const resourceOf = (plural: string): Resource => ({ group: kueueGroup, version: 'v1beta2', plural });
+
+export const kueueResources = {
+  workloads: resourceOf('workloads'),
+  localQueues: resourceOf('localqueues'),
+  flavors: resourceOf('resourceflavors'),
+  workloadPriorityClasses: resourceOf('workloadpriorityclasses'),
+  priorityClasses: { group: 'scheduling.k8s.io', version: 'v1', plural: 'priorityclasses' },
+} as const;
+
+export interface KueueCaches {
+  workloads: OptionalCache<Workload>;
+  localQueues: OptionalCache;
+  flavors: OptionalCache<ResourceFlavor>;
+  workloadPriorityClasses: OptionalCache<PriorityClass>;
+  priorityClasses: OptionalCache<PriorityClass>;
+}
+
+type Strings = Record<string, string>;
+type Tolerations = NonNullable<Pod['spec']['tolerations']>;
+
+export interface ResourceFlavor extends KubeObject {
+  spec?: { nodeLabels?: Strings; tolerations?: Tolerations };
+}
+
+export interface PriorityClass extends KubeObject {
+  value: number;
+  globalDefault?: boolean;
+}
+
+/** What an admission adds to each pod. */
+export interface PodSetUpdate {
+  labels?: Strings | undefined;
+  annotations?: Strings | undefined;
+  nodeSelector?: Strings | undefined;
+  tolerations?: Tolerations | undefined;
+}
+
+export interface WorkloadCondition {
+  type: string;
+  status: string;
+  reason: string;
+  message: string;
+  lastTransitionTime: string;
+}
+
+export interface Workload extends KubeObject {
+  spec: {
+    queueName: string;
+    podSets: object[];
+    active?: boolean;
+    priority?: number;
+    priorityClassRef?: { group: string; kind: string; name: string } | undefined;
+    maximumExecutionTimeSeconds?: number | undefined;
+  };
+  status?: {
+    conditions?: WorkloadCondition[];
+    admission?: {
+      clusterQueue: string;
+      podSetAssignments: { flavors?: Strings; topologyAssignment?: { levels: string[] } }[];
+    };
+    admissionChecks?: { name: string; state: string; message: string; podSetUpdates?: PodSetUpdate[] }[];
+    accumulatedPastExecutionTimeSeconds?: number;
+  };
+}
+
+export function workloadCondition({ status }: Workload, type: string): WorkloadCondition | undefined {
+  return status?.conditions?.find((condition) => condition.type === type);
+}
+
+/** The condition, if it is true. */
+export function trueCondition(workload: Workload, type: string): WorkloadCondition | undefined {
+  const condition = workloadCondition(workload, type);
+  return condition?.status === 'True' ? condition : undefined;
+}
+
+export function hasQuota(workload: Workload): boolean {
+  return trueCondition(workload, 'QuotaReserved') !== undefined;
+}
+
+/** The node labels by which topology-aware scheduling pins each pod, if it is in use. */
+export function topologyLevels({ status }: Workload): string[] | undefined {
+  return status?.admission?.podSetAssignments[0]?.topologyAssignment?.levels;
+}

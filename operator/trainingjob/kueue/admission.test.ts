@@ -1,0 +1,167 @@
+import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
+import { ApiError } from '../../kube/errors.ts';
+import { hasQuota, workloadCondition } from '../../kube/kueue.ts';
+import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { SimulatedKueue } from '../testing/simulated-kueue.ts';
+
+/* test/cluster/scheduling/kueue-suite.ts checks the protocol against Kueue itself. */
+
+function queued(spec: object = { scheduling: { queueName: 'gpus' } }) {
+  const cluster = new SimulatedCluster(specOf(spec));
+  const kueue = (cluster.kueue = new SimulatedKueue());
+  const label = (labels: Record<string, string>) => {
+    const job = cluster.job!;
+    cluster.jobs.put({ ...job, metadata: { ...job.metadata, labels, resourceVersion: JSON.stringify(labels) } });
+    cluster.reconcile();
+  };
+  /** Lets the kubelet catch up, twice: a deletion can unblock a creation. */
+  const settle = () => {
+    for (let round = 0; round < 2; round++) {
+      cluster.reconcile();
+      for (const { metadata, status } of cluster.pods.list()) {
+        if (metadata.deletionTimestamp) cluster.remove(metadata.name);
+        else if (status === undefined) cluster.run(metadata.name);
+      }
+    }
+    cluster.reconcile();
+  };
+  cluster.reconcile();
+  return { cluster, kueue, label, settle };
+}
+
+function running(spec?: object) {
+  const parts = queued(spec);
+  parts.kueue.admit();
+  parts.settle();
+  assert.equal(parts.cluster.status.phase, 'Running');
+  return parts;
+}
+
+const messageOf = ({ status }: SimulatedCluster) => status.conditions!.find(({ type }) => type === 'Admitted')!.message;
+
+describe('a job in a Kueue queue', () => {
+  it('has no pods and uses none of its deadline until it is admitted', () => {
+    const { cluster, kueue, settle } = queued({ scheduling: { queueName: 'gpus' }, activeDeadlineSeconds: 10 });
+    cluster.nowMs += 60_000;
+    assert.deepEqual([cluster.reconcileOnce(), cluster.status.phase, cluster.podNames], [0, 'Queued', []]);
+    kueue.admit();
+    settle();
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 1, goodput: { queuedSeconds: 60 } });
+    const tolerations = [{ key: 'spot', operator: 'Exists' }];
+    assert.partialDeepStrictEqual(cluster.pod('vgg-w1-a1').spec, { nodeSelector: { pool: 'spot' }, tolerations });
+    assert.equal(workloadCondition(kueue.workload, 'PodsReady')?.status, 'True');
+  });
+
+  it('keeps its quota during a preemption until its workers have had their full grace period', () => {
+    const { cluster, kueue } = running();
+    cluster.nowMs += 7000;
+    kueue.evict('Preempted');
+    cluster.reconcileOnce();
+    assert.deepEqual(
+      cluster.plan()?.actions.map((action) => [action.kind, 'graceSeconds' in action]),
+      [1, 2].map(() => ['deletePod', false]),
+    );
+    cluster.reconcile();
+    assert.deepEqual([cluster.condition('Admitted'), hasQuota(kueue.workload)], ['False Preempted', true]);
+    for (const name of cluster.podNames) cluster.remove(name);
+    cluster.reconcile();
+    assert.equal(hasQuota(kueue.workload), false);
+    assert.equal(kueue.workload.status?.accumulatedPastExecutionTimeSeconds, 7);
+    assert.deepEqual([cluster.status.restarts?.counted, cluster.status.goodput?.state], [0, 'Queued']);
+  });
+
+  it('uses the default queue only if it has not started yet', () => {
+    const { cluster, kueue, settle } = queued({});
+    settle();
+    kueue.localQueues.store.put({ metadata: { namespace: 'n', name: 'default' } });
+    assert.equal(cluster.reconcileOnce(), 0);
+    cluster.edit({ suspend: true });
+    settle();
+    cluster.edit({ suspend: false });
+    settle();
+    assert.deepEqual([cluster.podNames, kueue.workload.spec.queueName], [[], 'default']);
+  });
+
+  it('leaves Kueue if its queue is removed while it is suspended', () => {
+    const { cluster, kueue, settle } = running();
+    cluster.edit({ suspend: true });
+    settle();
+    cluster.edit({ suspend: false, scheduling: undefined });
+    settle();
+    assert.deepEqual([cluster.status.phase, kueue.workloads.store.list()], ['Running', []]);
+  });
+
+  it('is admitted again for its new size', () => {
+    const { cluster, kueue, settle } = running();
+    cluster.edit({ workers: { replicas: 3 } });
+    settle();
+    assert.deepEqual([cluster.podNames, hasQuota(kueue.workload)], [[], false]);
+    assert.partialDeepStrictEqual(kueue.workload.spec.podSets, [{ count: 3 }]);
+    assert.equal(workloadCondition(kueue.workload, 'QuotaReserved')?.reason, 'Pending');
+  });
+
+  it('reports labels that cannot take effect, and keeps running', () => {
+    const { cluster, kueue, label } = running();
+    label({ 'kueue.x-k8s.io/priority-class': 'typo' });
+    assert.match(messageOf(cluster), /WorkloadPriorityClass typo does not exist/);
+    label({ 'kueue.x-k8s.io/priority-class': 'high', 'kueue.x-k8s.io/max-exec-time-seconds': '5' });
+    assert.match(messageOf(cluster), /time limit applies from the next admission/);
+    assert.deepEqual([kueue.workload.spec.priority, cluster.status.phase], [100, 'Running']);
+  });
+
+  it('keeps its workers, but creates no others, while the operator cannot read Workloads', () => {
+    const { cluster, kueue } = running();
+    kueue.workloads.availability = 'forbidden';
+    cluster.reconcile();
+    assert.equal(cluster.status.phase, 'Running');
+    cluster.terminate('vgg-w1-a1', 137);
+    cluster.reconcile();
+    assert.deepEqual(
+      [cluster.podNames, cluster.condition('Running')],
+      [['vgg-w0-a1'], 'False GangSchedulerUnavailable'],
+    );
+  });
+
+  it('shows why its pods are refused, and keeps its admission', () => {
+    const { cluster, kueue } = queued();
+    cluster.admitPod = () => new ApiError(500, 'InternalError', 'failed calling webhook "mpod.kb.io"');
+    kueue.admit();
+    for (let round = 0; round < 3; round++) cluster.reconcileOnce();
+    assert.deepEqual([cluster.condition('Running'), hasQuota(kueue.workload)], ['False Rejected', true]);
+  });
+
+  it('has pods only with quota, and one Workload, whatever happens and whenever the operator crashes', () => {
+    const kinds = ['admit', 'preempt', 'toggle', 'suspend', 'fail', 'kubelet'] as const;
+    const property = fc.property(
+      fc.array(fc.tuple(fc.constantFrom(...kinds), fc.nat(4)), { minLength: 5, maxLength: 20 }),
+      (steps) => {
+        const { cluster, kueue, settle } = running({
+          scheduling: { queueName: 'gpus' },
+          failurePolicy: { maxRestarts: 100 },
+        });
+        for (const [kind, writes] of steps) {
+          if (kind === 'admit') kueue.admit();
+          else if (kind === 'preempt') kueue.evict('Preempted');
+          else if (kind === 'toggle') kueue.setActive(kueue.workload.spec.active === false);
+          else if (kind === 'suspend') cluster.edit({ suspend: !cluster.observe()!.job!.spec.suspend });
+          else if (kind === 'kubelet') settle();
+          else if (cluster.podNames[0] !== undefined) cluster.terminate(cluster.podNames[0], 137);
+          cluster.reconcileOnce(writes);
+          assert.ok(cluster.podNames.length === 0 || hasQuota(kueue.workload));
+        }
+        kueue.setActive(true);
+        cluster.edit({ suspend: false });
+        for (let round = 0; round < 2; round++) {
+          cluster.nowMs += 600_000;
+          settle();
+          kueue.admit();
+          settle();
+        }
+        assert.equal(cluster.status.phase, 'Running');
+        assert.equal(cluster.writes.filter((write) => write === 'createWorkload').length, 1);
+      },
+    );
+    fc.assert(property, { numRuns: 20 });
+  });
+});

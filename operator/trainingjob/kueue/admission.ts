@@ -1,0 +1,286 @@
+import { timestamp } from '@hayate/crds/object-meta.ts';
+import {
+  hasQuota,
+  type KueueCaches,
+  kueueGroup,
+  kueueResources,
+  trueCondition,
+  type Workload,
+  workloadCondition,
+} from '../../kube/kueue.ts';
+import {
+  accepted,
+  conditionOf,
+  isBetweenAttempts,
+  isFinished,
+  isTrue,
+  normal,
+  warning,
+  withConditions,
+} from '../conditions.ts';
+import type { Action, Plan } from '../decision.ts';
+import type { Job } from '../desired/labels.ts';
+import { nodesToAvoid, recurringFaultMs } from '../failure/avoided-nodes.ts';
+import type { Observed } from '../observe.ts';
+import { isAwaited, removePods } from '../removal.ts';
+import { allowAvoidedNodes, restartUncounted } from '../status/end-attempt.ts';
+import { completeStatus, countWorkers } from '../status/status.ts';
+import { flavorsOf, ungate, withAdmission } from './pods.ts';
+import {
+  avoidedNodesOf,
+  desiredWorkload,
+  kueueLabel,
+  outdatedBecause,
+  type Policy,
+  type Problem,
+  policyOf,
+  policyPatch,
+  workloadName,
+} from './workload.ts';
+import { finish, podsReady, release } from './workload-status.ts';
+
+/** Kueue assigns jobs without a queue to the LocalQueue of this name, if their namespace has one. */
+const defaultQueue = 'default';
+/** A queued job is reconciled this often while it avoids nodes, because their failures expire without an event. */
+const avoidanceRecheckMs = 60_000;
+
+/** What the planner knows about a job that Kueue manages. */
+interface Queueing {
+  observed: Observed;
+  job: Job;
+  kueue: KueueCaches;
+  image: string;
+  queue: string;
+  workload: Workload | undefined;
+  policy: Policy | Problem;
+  avoided: string[];
+  /** Why the Workload must change before the job can run. */
+  outdated: string | undefined;
+  hasPods: boolean;
+}
+
+/**
+ * Lets a job run only while Kueue admits its Workload, and keeps that Workload up to date. `plan` is what the job would
+ * do without a queue. See ADR 37.
+ */
+export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
+  const { status, nowMs } = observed;
+  const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
+  if (isFinished(plan.status)) {
+    // The outcome must be stored first. Otherwise a crash would leave an unfinished job with a finished Workload.
+    return workload && isFinished(status) ? adding(plan, patchStatus(workload, finish(workload, status, nowMs))) : plan;
+  }
+  const hasPods = observed.pods.some((pod) => isAwaited(observed, job, pod, false));
+  const queue = queueOf(observed, job, kueue, workload, hasPods);
+  if (queue === undefined) return withoutQueue(observed, plan, workload);
+
+  const avoidance = isBetweenAttempts(status) ? nodesToAvoid(job, status, nowMs) : status.avoidedNodes;
+  const avoided = avoidance?.required ? avoidance.names : [];
+  const outdated = workload && outdatedBecause(workload, job, queue, avoided);
+  const policy = policyOf(job, kueue);
+  const queueing = { observed, job, kueue, image, queue, workload, policy, avoided, outdated, hasPods };
+  const unavailable = apiProblem(queueing);
+  if (job.spec.suspend) {
+    const suspended = withAdmitted(observed, plan, false, { reason: 'Suspended', message: 'spec.suspend is true' });
+    return unavailable ? suspended : adding(suspended, workloadActions(queueing));
+  }
+  if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
+  const problem = admissionProblem(queueing);
+  if (problem === undefined) return run(queueing, workload!, plan);
+  return withoutAvoidance(queueing) ?? adding(wait(queueing, problem), workloadActions(queueing));
+}
+
+function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Workload | undefined, hasPods: boolean) {
+  const { queueName } = job.spec.scheduling ?? {};
+  const label = kueueLabel(job, 'queue-name');
+  // The job's own label takes precedence over the administrator's default.
+  const named = queueName === observed.status.defaults?.queueName ? (label ?? queueName) : (queueName ?? label);
+  if (named !== undefined) return named;
+  // Removing a label or the default queue does not take a job out of Kueue's control.
+  if (workload !== undefined && (hasPods || workload.spec.queueName === defaultQueue)) return workload.spec.queueName;
+  // A job that started before the default queue was created keeps its pods.
+  if (hasPods && conditionOf(observed.status, 'Admitted') === undefined) return undefined;
+  return kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) && defaultQueue;
+}
+
+/** Removes what remains of a job's former queue. */
+function withoutQueue(observed: Observed, plan: Plan, workload: Workload | undefined): Plan {
+  if (conditionOf(plan.status, 'Admitted') === undefined) return plan;
+  if (workload !== undefined) return { actions: [deletion(workload)], status: observed.status, events: [] };
+  const conditions = plan.status.conditions!.filter(({ type }) => type !== 'Admitted');
+  return {
+    ...plan,
+    status: withConditions({ ...plan.status, conditions }, observed.identity.generation, observed.nowMs, []),
+  };
+}
+
+function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {
+  const reason = 'GangSchedulerUnavailable';
+  for (const [name, { plural }] of Object.entries(kueueResources)) {
+    const { availability } = kueue[name as keyof KueueCaches];
+    if (availability === 'served') continue;
+    const problem =
+      availability === 'missing'
+        ? `the cluster does not serve ${plural} of ${kueueGroup}/v1beta2; install Kueue`
+        : `the operator may not list ${plural}; bind the ClusterRoles hayate-kueue and hayate-cluster-reader to it`;
+    return { reason, message: `the queue ${queue} requires Kueue, but ${problem}` };
+  }
+  const flavor = workload && flavorsOf(workload).find((name) => kueue.flavors.store.get(`/${name}`) === undefined);
+  return flavor === undefined ? undefined : { reason, message: `ResourceFlavor ${flavor} does not exist; create it` };
+}
+
+/** Why the job may not have pods. */
+function admissionProblem(queueing: Queueing): Problem | undefined {
+  const { observed, job, workload, outdated, hasPods } = queueing;
+  const name = `Workload ${workloadName(job)}`;
+  if (workload === undefined || workload.metadata.deletionTimestamp || trueCondition(workload, 'Finished')) {
+    if (!hasPods && isBetweenAttempts(observed.status))
+      return creationProblem(queueing) ?? { reason: 'Queued', message: `creating ${name}` };
+    return { reason: 'WorkloadDeleted', message: `${name} was deleted or finished; the job is queued again` };
+  }
+  const eviction = trueCondition(workload, 'Evicted');
+  if (workload.spec.active === false) {
+    const cause = trueCondition(workload, 'DeactivationTarget') ?? eviction;
+    const why = cause === undefined ? '' : ` (${cause.reason}: ${cause.message})`;
+    return { reason: 'Deactivated', message: `${name} is inactive${why}; to continue, set its spec.active to true` };
+  }
+  if (hasQuota(workload) && eviction !== undefined) {
+    const reason = eviction.reason === 'Preempted' ? 'Preempted' : 'Evicted';
+    return { reason, message: `Kueue evicted ${name} (${eviction.reason}: ${eviction.message})` };
+  }
+  if (outdated !== undefined) return { reason: 'Queued', message: `${name} must be admitted again: ${outdated}` };
+  if (trueCondition(workload, 'Admitted')) return undefined;
+  const message = `${name} waits in the queue ${queueing.queue}: ${pendingCause(workload)}${policyNote(queueing)}`;
+  return { reason: 'Queued', message };
+}
+
+function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | undefined {
+  if ('reason' in policy) return policy;
+  if (kueue.localQueues.store.get(`${job.namespace}/${queue}`) !== undefined) return undefined;
+  const message = `LocalQueue ${queue} does not exist in namespace ${job.namespace}; create it, or suspend the job and correct scheduling.queueName`;
+  return { reason: 'QueueNotFound', message };
+}
+
+function pendingCause(workload: Workload): string {
+  const reservation = workloadCondition(workload, 'QuotaReserved');
+  if (reservation === undefined)
+    return 'Kueue has not evaluated it yet; if no other Workload is ahead of it, check that Kueue is running';
+  const checks = (workload.status?.admissionChecks ?? []).filter(({ state }) => state !== 'Ready');
+  const causes = checks.map(({ name, state, message }) => `admission check ${name} is ${state}: ${message}`);
+  return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
+}
+
+/** Names a label of the job that has not reached the Workload. */
+function policyNote({ workload, policy }: Queueing): string {
+  if ('reason' in policy) return `; a label of the job has no effect: ${policy.message}`;
+  const isDeferred =
+    workload !== undefined &&
+    trueCondition(workload, 'Admitted') !== undefined &&
+    workload.spec.maximumExecutionTimeSeconds !== policy.maximumExecutionTimeSeconds;
+  return isDeferred ? '; the changed time limit applies from the next admission' : '';
+}
+
+function run(queueing: Queueing, workload: Workload, plan: Plan): Plan {
+  const { observed, kueue } = queueing;
+  const message = `admitted by ClusterQueue ${workload.status?.admission?.clusterQueue}${policyNote(queueing)}`;
+  const actions = plan.actions.map(
+    (action): Action =>
+      action.kind === 'createPod' ? { ...action, pod: withAdmission(action.pod, workload, kueue) } : action,
+  );
+  // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
+  const update = updatePolicy(queueing) ?? patchStatus(workload, podsReady(workload, plan.status, observed.nowMs));
+  const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
+  return adding(admitted, [...ungate(observed.pods, workload), ...update]);
+}
+
+/** Ends the attempt and then deletes its pods, with their full grace period for a checkpoint. */
+function wait({ observed, job, avoided }: Queueing, problem: Problem): Plan {
+  const { status, pods, nowMs } = observed;
+  if (!isBetweenAttempts(status)) {
+    const ended = restartUncounted(observed, job, problem.reason, problem.message, timestamp(nowMs));
+    return withAdmitted(observed, { ...ended, events: [] }, false, problem);
+  }
+  const { overdue, ...removal } = removePods(observed, job, pods);
+  // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
+  const { startTime: _, ...kept } = status;
+  const waiting = {
+    ...kept,
+    ...(status.attempt && { restarts: { counted: 0, nextTime: timestamp(nowMs), ...status.restarts } }),
+    workers: countWorkers(observed, job),
+  };
+  const next = completeStatus(observed, waiting, [
+    accepted,
+    overdue ?? { type: 'Running', status: false, ...problem },
+    { type: 'Suspended', status: false, reason: 'Resumed', message: 'spec.suspend is false' },
+  ]);
+  const recheck = avoided.length > 0 && { requeueAfterMs: avoidanceRecheckMs };
+  return withAdmitted(observed, { ...recheck, ...removal, status: next, events: [] }, false, problem);
+}
+
+/** The operator cannot see the Workload, which is no reason to stop the workers that Kueue has admitted. */
+function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan {
+  const actions = plan.actions.filter(({ kind }) => kind !== 'createPod');
+  const blocked = actions.length < plan.actions.length ? [{ type: 'Running', status: false, ...problem } as const] : [];
+  const status = completeStatus(observed, plan.status, blocked);
+  return withAdmitted(observed, { ...plan, actions, status }, true, problem);
+}
+
+/** Allows the avoided nodes again if the topology has no room without them, as for an unschedulable pod. */
+function withoutAvoidance({ observed, job, workload, outdated }: Queueing): Plan | undefined {
+  if (workload === undefined || outdated !== undefined || avoidedNodesOf(workload).length === 0) return undefined;
+  const { status = '', message = '' } = workloadCondition(workload, 'QuotaReserved') ?? {};
+  if (status !== 'False' || !message.includes('topology "')) return undefined;
+  if (recurringFaultMs(observed.status, observed.nowMs) > 0) return undefined;
+  return allowAvoidedNodes(observed, job, avoidedNodesOf(workload));
+}
+
+/** The next write to the Workload of a job that may not run. Each one triggers another reconcile. */
+function workloadActions(queueing: Queueing): Action[] {
+  const { observed, job, queue, workload, policy, avoided, image, outdated, hasPods } = queueing;
+  if (hasPods || !isBetweenAttempts(observed.status) || workload?.metadata.deletionTimestamp) return [];
+  if (workload === undefined) {
+    if (job.spec.suspend || creationProblem(queueing) !== undefined) return [];
+    const desired = desiredWorkload(job, queue, avoided, image);
+    return [{ kind: 'createWorkload', workload: { ...desired, spec: { ...desired.spec, ...policy } } }];
+  }
+  if (trueCondition(workload, 'Finished')) return [deletion(workload)];
+  const hold = job.spec.suspend ? 'spec.suspend of the TrainingJob is true' : outdated;
+  const requeue = patchStatus(workload, release(workload, hold, observed.nowMs));
+  if (hasQuota(workload)) return requeue;
+  if (outdated === undefined) return updatePolicy(queueing) ?? requeue;
+  const { metadata, spec } = desiredWorkload(job, queue, avoided, image);
+  return [patch(workload, { metadata: { annotations: metadata.annotations }, spec })];
+}
+
+function updatePolicy({ workload, policy }: Queueing): Action[] | undefined {
+  const spec = workload && !('reason' in policy) ? policyPatch(workload, policy) : undefined;
+  return spec && [patch(workload!, { spec })];
+}
+
+function withAdmitted(observed: Observed, plan: Plan, holds: boolean, { reason, message }: Problem): Plan {
+  const status = withConditions(plan.status, observed.identity.generation, observed.nowMs, [
+    { type: 'Admitted', status: holds, reason, message },
+  ]);
+  const isNew = conditionOf(observed.status, 'Admitted')?.reason !== reason && !isTrue(status, 'Suspended');
+  const event = (reason === 'Admitted' || reason === 'Queued' ? normal : warning)(reason, message);
+  return { ...plan, status, events: isNew ? [event, ...plan.events] : plan.events };
+}
+
+function adding(plan: Plan, actions: Action[]): Plan {
+  return { ...plan, actions: [...plan.actions, ...actions] };
+}
+
+function patch(
+  { metadata: { name, resourceVersion } }: Workload,
+  body: { metadata?: object; [field: string]: unknown },
+) {
+  return { kind: 'patchWorkload', name, patch: { ...body, metadata: { ...body.metadata, resourceVersion } } } as const;
+}
+
+function patchStatus(workload: Workload, status: object | undefined): Action[] {
+  return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status' }];
+}
+
+function deletion({ metadata: { name, uid = '' } }: Workload): Action {
+  return { kind: 'deleteWorkload', name, uid };
+}

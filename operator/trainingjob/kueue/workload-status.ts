@@ -1,0 +1,87 @@
+import { timestamp } from '@hayate/crds/object-meta.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { hasQuota, trueCondition, type Workload, workloadCondition } from '../../kube/kueue.ts';
+import { conditionOf, isTrue } from '../conditions.ts';
+
+/*
+ * The changes to a Workload's status that Kueue leaves to the controller of the job. Each function returns a merge
+ * patch of the status, or undefined. Source: sigs.k8s.io/kueue v0.19, pkg/controller/jobframework/reconciler.go.
+ */
+
+type Update = [type: string, holds: boolean, reason: string, message: string];
+
+function conditionsWith(workload: Workload, nowMs: number, updates: Update[]) {
+  const kept = (workload.status?.conditions ?? []).filter(({ type }) => !updates.some(([other]) => other === type));
+  const updated = updates.map(([type, holds, reason, message]) => {
+    const status = holds ? 'True' : 'False';
+    const before = workloadCondition(workload, type);
+    const lastTransitionTime = before?.status === status ? before.lastTransitionTime : timestamp(nowMs);
+    return { type, status, reason, message, lastTransitionTime };
+  });
+  return [...kept, ...updated];
+}
+
+/** After these evictions, Kueue itself requeues the Workload once the cause is gone. */
+const awaitedEvictions = /^(Deactivated|PodsReadyTimeout|AdmissionCheck|ClusterQueueStopped|LocalQueueStopped)/;
+
+/**
+ * For a job without pods: gives back the quota, and puts the Workload in its queue or on hold.
+ * @param hold why Kueue must not admit the Workload yet
+ */
+export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
+  const reservation: Update = ['QuotaReserved', false, hold ? 'OnHold' : 'Pending', hold ?? 'Waiting in the queue'];
+  const isActive = workload.spec.active !== false;
+  if (!hasQuota(workload)) {
+    const isOnHold = workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
+    if (!isActive || isOnHold === (hold !== undefined)) return undefined;
+    return { conditions: conditionsWith(workload, nowMs, [reservation]) };
+  }
+  const eviction = trueCondition(workload, 'Evicted');
+  if (eviction === undefined && (hold === undefined || !isActive)) return undefined;
+  const updates: Update[] = [
+    reservation,
+    ['Admitted', false, 'NoReservation', 'The workload has no reservation'],
+    ['PodsReady', false, 'WaitForStart', 'The job has no pods'],
+  ];
+  if (eviction !== undefined) {
+    const awaited = awaitedEvictions.exec(eviction.reason)?.[0];
+    updates.push(['Requeued', awaited === undefined, awaited ?? eviction.reason, eviction.message]);
+  }
+  const { accumulatedPastExecutionTimeSeconds: pastSeconds = 0, admissionChecks } = workload.status ?? {};
+  const admittedMs = Date.parse(trueCondition(workload, 'Admitted')?.lastTransitionTime ?? timestamp(nowMs));
+  const seconds = pastSeconds + Math.max(0, Math.floor((nowMs - admittedMs) / 1000));
+  return {
+    admission: null,
+    // Kueue sets DeactivationTarget again while the pods terminate, and would then undo a reactivation.
+    conditions: conditionsWith(workload, nowMs, updates).filter(
+      ({ type }) => isActive || type !== 'DeactivationTarget',
+    ),
+    // A Workload that has used up its time gets the full time again if an administrator reactivates it.
+    accumulatedPastExecutionTimeSeconds: eviction?.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
+    // Kueue resets the checks only when it evicts.
+    ...(eviction === undefined && {
+      admissionChecks: admissionChecks?.map(({ name }) => {
+        return { name, state: 'Pending', message: 'The quota was released', lastTransitionTime: timestamp(nowMs) };
+      }),
+    }),
+  };
+}
+
+/** Without this condition, Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
+export function podsReady(workload: Workload, status: TrainingJobStatus, nowMs: number): object | undefined {
+  const isReady = isTrue(status, 'Running');
+  if (isReady === (trueCondition(workload, 'PodsReady') !== undefined)) return undefined;
+  const hasRecovered = workloadCondition(workload, 'PodsReady')?.reason === 'WaitForRecovery';
+  const update: Update = isReady
+    ? ['PodsReady', true, hasRecovered ? 'Recovered' : 'Started', 'All workers are ready']
+    : ['PodsReady', false, 'WaitForRecovery', 'The job is restarting'];
+  return { conditions: conditionsWith(workload, nowMs, [update]) };
+}
+
+/** Frees the quota of a finished job. */
+export function finish(workload: Workload, status: TrainingJobStatus, nowMs: number): object | undefined {
+  if (trueCondition(workload, 'Finished')) return undefined;
+  const outcome = isTrue(status, 'Failed') ? 'Failed' : 'Succeeded';
+  const message = conditionOf(status, outcome)?.message ?? '';
+  return { conditions: conditionsWith(workload, nowMs, [['Finished', true, outcome, message]]) };
+}

@@ -1,0 +1,148 @@
+import { createHash } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
+import { labels } from '@hayate/crds/worker-config.ts';
+import {
+  hasQuota,
+  type KueueCaches,
+  kueueGroup,
+  topologyLevels,
+  trueCondition,
+  type Workload,
+} from '../../kube/kueue.ts';
+import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
+import { desiredPod } from '../desired/pod.ts';
+import { withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import type { ConditionReason } from '../reasons.ts';
+
+/* The spec of a job's Workload. */
+
+export const podSetName = 'workers';
+/** Kueue defaults the pod sets, so they cannot be compared with the desired ones. These annotations can. */
+const hashAnnotation = 'hayate.dev/workers-hash';
+const avoidedAnnotation = 'hayate.dev/avoided-nodes';
+
+export interface Problem {
+  reason: ConditionReason;
+  message: string;
+}
+
+/** The garbage collector may not have removed the Workload of a deleted job with the same name yet. */
+export function workloadName({ name, uid }: Pick<Job, 'name' | 'uid'>): string {
+  return `trainingjob-${name}-${uid.slice(0, 5)}`;
+}
+
+/** One of Kueue's labels, from the job or else from its pod template. */
+export function kueueLabel(job: Job, name: string): string | undefined {
+  const label = `${kueueGroup}/${name}`;
+  return job.labels?.[label] ?? job.spec.workers.template.metadata?.labels?.[label];
+}
+
+export function avoidedNodesOf({ metadata }: Workload): string[] {
+  return metadata.annotations?.[avoidedAnnotation]?.match(/[^,]+/g) ?? [];
+}
+
+function hashOf({ spec: { workers } }: Job): string {
+  const { replicas, processesPerWorker, resourceName, template } = workers;
+  const text = JSON.stringify([replicas, processesPerWorker, resourceName, template]);
+  return createHash('sha256').update(text).digest('hex').slice(0, 16);
+}
+
+/** Why the Workload no longer describes the job, in fields that are immutable while it has quota. */
+export function outdatedBecause(workload: Workload, job: Job, queue: string, avoided: string[]): string | undefined {
+  if (workload.spec.queueName !== queue) return `the queue is now ${queue}`;
+  if (workload.metadata.annotations?.[hashAnnotation] !== hashOf(job)) return 'spec.workers has changed';
+  const known = avoidedNodesOf(workload);
+  if (!hasQuota(workload)) return isDeepStrictEqual(known, avoided) ? undefined : 'the avoided nodes have changed';
+  // Unless Kueue has pinned the pods to nodes, a replacement can avoid a node within the same admission.
+  const isPinned = topologyLevels(workload)?.includes('kubernetes.io/hostname') === true;
+  const faulty = isPinned ? avoided.filter((node) => !known.includes(node)) : [];
+  return faulty.length === 0 ? undefined : `the workers must avoid ${faulty.join(', ')} after recent failures`;
+}
+
+/** The Workload without its {@link Policy}. Source of the topology annotations: Kueue's topology_types.go. */
+export function desiredWorkload(job: Job, queueName: string, avoided: string[], image: string): Workload {
+  const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
+  const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
+  // Variables do not affect scheduling, and may hold secrets.
+  const containers = spec.containers.map(({ env: _, ...container }) => container);
+  const annotation = (name: string) => metadata.annotations?.[`${kueueGroup}/podset-${name}`];
+  const topologyRequest = {
+    required: annotation('required-topology'),
+    preferred: annotation('preferred-topology'),
+    unconstrained: annotation('unconstrained-topology') === 'true' || undefined,
+    podSetSliceRequiredTopology: annotation('slice-required-topology'),
+    podSetSliceSize: parsed(annotation('slice-size')),
+    podsetSliceRequiredTopologyConstraints: parsed(annotation('slice-required-topology-constraints')),
+    podIndexLabel: labels.workerIndex,
+  };
+  const template = { metadata: job.spec.workers.template.metadata, spec: { ...spec, containers } };
+  const provisioning = Object.entries(job.annotations ?? {}).filter(([key]) =>
+    key.startsWith(`provreq.${kueueGroup}/`),
+  );
+  return {
+    apiVersion: `${kueueGroup}/v1beta2`,
+    kind: 'Workload',
+    metadata: {
+      name: workloadName(job),
+      namespace: job.namespace,
+      labels: { ...labelsOf(job, 'worker'), [`${kueueGroup}/job-uid`]: job.uid },
+      annotations: {
+        ...Object.fromEntries(provisioning),
+        [hashAnnotation]: hashOf(job),
+        [avoidedAnnotation]: avoided.join(),
+      },
+      ownerReferences: [ownerOf(job)],
+    },
+    spec: { queueName, podSets: [{ name: podSetName, count: job.spec.workers.replicas, template, topologyRequest }] },
+  };
+}
+
+/** Text that is not JSON is passed on, so that the API server rejects it and names the field. */
+function parsed(text: string | undefined): unknown {
+  try {
+    return text && JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+/** The fields that follow the job's labels, which can change at any time. */
+export type Policy = Pick<Workload['spec'], 'priorityClassRef' | 'maximumExecutionTimeSeconds'> & { priority: number };
+
+/** As in Kueue, a WorkloadPriorityClass overrides the pods' PriorityClass, and that the default one. */
+export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
+  const seconds = kueueLabel(job, 'max-exec-time-seconds');
+  if (seconds !== undefined && !/^[1-9]\d{0,8}$/.test(seconds)) {
+    return { reason: 'Invalid', message: `set the label ${kueueGroup}/max-exec-time-seconds to a positive integer` };
+  }
+  const maximumExecutionTimeSeconds = seconds === undefined ? undefined : Number(seconds);
+  const label = kueueLabel(job, 'priority-class');
+  const [group, kind, { store }] =
+    label === undefined
+      ? ['scheduling.k8s.io', 'PriorityClass', kueue.priorityClasses]
+      : [kueueGroup, 'WorkloadPriorityClass', kueue.workloadPriorityClasses];
+  const name =
+    label ||
+    (job.spec.workers.template.spec?.['priorityClassName'] as string | undefined) ||
+    store.list().find(({ globalDefault }) => globalDefault)?.metadata.name;
+  if (name === undefined) return { priority: 0, maximumExecutionTimeSeconds };
+  const priority = store.get(`/${name}`)?.value;
+  if (priority !== undefined) return { priority, priorityClassRef: { group, kind, name }, maximumExecutionTimeSeconds };
+  return { reason: 'PriorityClassNotFound', message: `${kind} ${name} does not exist; create it, or correct its name` };
+}
+
+/** A merge patch of the spec. It leaves `priority` alone while the class is the same: administrators may edit it. */
+export function policyPatch(workload: Workload, policy: Policy): object | undefined {
+  const { priority, priorityClassRef: desired, maximumExecutionTimeSeconds: seconds } = policy;
+  const { priorityClassRef: actual } = workload.spec;
+  const patch: Record<string, unknown> = {};
+  if (!isDeepStrictEqual(actual, desired)) {
+    // With quota, the API accepts any new value, but a new reference only between two WorkloadPriorityClasses.
+    const isMutable = !hasQuota(workload) || (actual?.group === kueueGroup && desired?.group === kueueGroup);
+    if (isMutable) patch['priorityClassRef'] = desired ?? null;
+    if (priority !== workload.spec.priority) patch['priority'] = priority;
+  }
+  if (seconds !== workload.spec.maximumExecutionTimeSeconds && !trueCondition(workload, 'Admitted'))
+    patch['maximumExecutionTimeSeconds'] = seconds ?? null;
+  return Object.keys(patch).length === 0 ? undefined : patch;
+}

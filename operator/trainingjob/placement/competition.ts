@@ -1,0 +1,129 @@
+import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
+import { parseQuantity } from '@hayate/crds/quantity.ts';
+import { type TrainingJobStatus, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import type { Node, Pod } from '../../kube/core.ts';
+import { conditionOf } from '../conditions.ts';
+import { desiredPod } from '../desired/pod.ts';
+import type { Observed, StoredJob } from '../observe.ts';
+import { scheduledMs } from '../startup.ts';
+import { isActive } from './membership.ts';
+
+/* Decides whether deleting a job's pods can help a waiting job. What the operator cannot rule out counts as help. */
+
+type PodSpec = Pod['spec'];
+type Requirement = { key: string; operator: string; values?: string[] };
+
+/** What a waiting job asks for. */
+interface Demand {
+  replicas: number;
+  pod: PodSpec;
+  /** Includes the verdict of the scheduler or the API server. */
+  message: string;
+}
+
+/** Cached jobs are immutable, and each is compared with all its competitors. */
+const demands = new WeakMap<StoredJob, Demand | undefined>();
+
+function demandOf(stored: StoredJob): Demand | undefined {
+  if (demands.has(stored)) return demands.get(stored);
+  const status = stored.status as TrainingJobStatus;
+  const { data } = trainingJobSpec.safeParse(stored.spec);
+  const job = data && { name: '', namespace: '', uid: '', generation: 0, spec: withJobDefaults(data, status.defaults) };
+  const message = conditionOf(status, 'Running')?.message ?? '';
+  const demand = job && { replicas: job.spec.workers.replicas, pod: desiredPod(job, 0, 0, '').spec, message };
+  demands.set(stored, demand);
+  return demand;
+}
+
+/** True if `held` use a resource of the ResourceQuota that `other` exceeds and could fit into. */
+export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
+  const demand = demandOf(other);
+  if (demand === undefined) return false;
+  // Source: k8s.io/apiserver, plugin/resourcequota/controller.go. It lists only the exceeded resources.
+  const [, requested, limited] = /requested: (\S+), used: \S+, limited: ([^\s;)]+)/.exec(demand.message) ?? [];
+  if (requested === undefined || limited === undefined) return true;
+  const [requests, limits] = [amountsIn(requested), amountsIn(limited)];
+  if ([...requests].some(([name, amount]) => amount * demand.replicas > (limits.get(name) ?? Infinity))) return false;
+  const isHeld = (name: string) =>
+    held.some(({ spec }) => requestsOf(spec).has(name.replace(/^(requests|limits)\./, '')));
+  return [...requests.keys()].some((name) => name === 'count/pods' || isHeld(name));
+}
+
+function amountsIn(list: string): Map<string, number> {
+  const pairs = list.split(',').map((pair) => pair.split('='));
+  return new Map(pairs.map(([name = '', amount]) => [name, parseQuantity(amount) ?? 0]));
+}
+
+/** True if `held` use what `other` lacks on a node where it can run, and such nodes have room for all its workers. */
+export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
+  const demand = demandOf(other);
+  if (demand === undefined) return false;
+  // Admission adds constraints that the template lacks, such as the node selector of a ResourceFlavor.
+  const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
+  const lacking = [...demand.message.matchAll(/Insufficient ([\w./-]*\w)/g)].map(([, name]) => name!);
+  const lacksOnlyThese =
+    lacking.length > 0 && !/Too many pods|all claims|free ports|anti-affinity/.test(demand.message);
+  const holders = held.filter(({ spec }) => !lacksOnlyThese || lacking.some((name) => requestsOf(spec).has(name)));
+  // Kueue's topology-aware scheduling gives each pod a selector of its own.
+  const wanted = [...new Map(pending.map(({ spec }) => [JSON.stringify(spec.nodeSelector), spec])).values()];
+  if (wanted.length === 0) wanted.push(demand.pod);
+  if (nodes === undefined) return holders.some(({ spec }) => wanted.some((pod) => mayShareNodes(pod, spec)));
+  const used = [...new Set(holders.map(({ spec }) => spec.nodeName))].flatMap((name) => nodes.get(`/${name}`) ?? []);
+  if (!wanted.some((pod) => used.some((node) => capacityFor(pod, node) > 0))) return false;
+  const unpinned = { ...wanted[0]!, nodeSelector: demand.pod.nodeSelector ?? {} };
+  let missing = demand.replicas;
+  return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
+}
+
+/** Without access to nodes, their labels are known only from the selector of the pods that run on them. */
+function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
+  return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
+}
+
+/** How many such pods fit on the node if it is empty. */
+function capacityFor(pod: PodSpec, { metadata, spec, status }: Node): number {
+  const valueOf = (key: string) => (key === 'metadata.name' ? metadata.name : metadata.labels?.[key]);
+  if (spec?.unschedulable || !selects(pod, (requirement) => holds(requirement, valueOf(requirement.key)))) return 0;
+  const repels = (spec?.taints ?? []).some(
+    (taint) =>
+      taint.effect !== 'PreferNoSchedule' &&
+      !pod.tolerations?.some(
+        ({ key, effect, operator = 'Equal', value = '' }) =>
+          (!key || key === taint.key) &&
+          (!effect || effect === taint.effect) &&
+          (operator !== 'Equal' || value === (taint.value ?? '')),
+      ),
+  );
+  if (repels) return 0;
+  const allocatable: Record<string, string> = { pods: '110', ...status?.allocatable };
+  const counts = [...requestsOf(pod)].map(([name, amount]) => (parseQuantity(allocatable[name]) ?? 0) / amount);
+  // The margin absorbs rounding, as in 0.3 / 0.1.
+  return Math.floor(Math.min(...counts) + 1e-9);
+}
+
+function selects({ nodeSelector = {}, affinity }: PodSpec, isMet: (requirement: Requirement) => boolean): boolean {
+  const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
+  return (
+    Object.entries(nodeSelector).every(([key, value]) => isMet({ key, operator: 'In', values: [value] })) &&
+    terms.some(({ matchExpressions = [], matchFields = [] }) => [...matchExpressions, ...matchFields].every(isMet))
+  );
+}
+
+function holds({ operator, values = [] }: Requirement, value: string | undefined): boolean {
+  if (value === undefined) return operator === 'NotIn' || operator === 'DoesNotExist';
+  if (operator === 'In' || operator === 'NotIn') return values.includes(value) === (operator === 'In');
+  if (operator === 'Gt') return Number(value) > Number(values[0]);
+  return operator === 'Lt' ? Number(value) < Number(values[0]) : operator === 'Exists';
+}
+
+/** The positive requests of a pod's containers, and one of `pods`. A limit is the default of its request. */
+function requestsOf({ containers }: PodSpec): Map<string, number> {
+  const sums = new Map([['pods', 1]]);
+  for (const { resources } of containers) {
+    for (const [name, quantity] of Object.entries({ ...resources?.limits, ...resources?.requests })) {
+      const amount = parseQuantity(quantity) ?? 0;
+      if (amount > 0) sums.set(name, (sums.get(name) ?? 0) + amount);
+    }
+  }
+  return sums;
+}
