@@ -1,0 +1,70 @@
+import { planPacking } from '../../../worker/data/text/packing.ts';
+import { generator } from '../../../worker/engine/random.ts';
+
+/** What both frameworks train. `config` is a config.json, and the weights are random. */
+export interface Case {
+  config: Readonly<Record<string, unknown>>;
+  sequenceLength: number;
+  batchSize: number;
+  loraRank?: number;
+  quantization?: 'nf4';
+  /** Otherwise each sample is one document. */
+  isPacked: boolean;
+}
+
+const llama = { model_type: 'llama', vocab_size: 128_256, num_key_value_heads: 8, max_position_embeddings: 131_072 };
+const llama1b = {
+  ...llama,
+  hidden_size: 2048,
+  intermediate_size: 8192,
+  num_hidden_layers: 16,
+  tie_word_embeddings: true,
+};
+const llama8b = { ...llama, hidden_size: 4096, intermediate_size: 14_336, num_hidden_layers: 32 };
+const qwen3 = {
+  model_type: 'qwen3',
+  vocab_size: 151_936,
+  hidden_size: 1024,
+  intermediate_size: 3072,
+  num_hidden_layers: 28,
+  num_attention_heads: 16,
+  num_key_value_heads: 8,
+  head_dim: 128,
+  tie_word_embeddings: true,
+};
+const tiny = { ...qwen3, vocab_size: 64, hidden_size: 16, intermediate_size: 32, num_hidden_layers: 1, head_dim: 8 };
+const chats = { sequenceLength: 2048, batchSize: 4, isPacked: true };
+
+export const cases: Readonly<Record<string, Case>> = {
+  'llama-1b': { config: llama1b, ...chats },
+  'llama-8b-lora': { config: llama8b, ...chats, loraRank: 16 },
+  'qwen3-0.6b': { config: qwen3, ...chats },
+  'llama-1b-16k': { config: llama1b, sequenceLength: 16_384, batchSize: 1, isPacked: false },
+  'llama-8b-qlora': { config: llama8b, ...chats, batchSize: 1, loraRank: 16, quantization: 'nf4' },
+  bert: { config: { model_type: 'bert' }, sequenceLength: 512, batchSize: 16, isPacked: false },
+  tiny: { config: tiny, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },
+};
+
+/**
+ * Packs 10,000 documents, whose lengths are log-normal around a quarter of a sample.
+ * @returns the lengths of the documents in each sample of a typical batch, and the share of padding in all samples
+ */
+export function packedBatch({ sequenceLength, batchSize, isPacked }: Case): { documents: number[][]; padding: number } {
+  if (!isPacked) return { documents: Array.from({ length: batchSize }, () => [sequenceLength]), padding: 0 };
+  const random = generator(0);
+  const normal = () => Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
+  let end = 0;
+  const ends = Float64Array.from(
+    { length: 10_000 },
+    () => (end += 2 + Math.round((sequenceLength / 4) * Math.exp(0.7 * normal()))),
+  );
+  const rows = { ends, firstLabels: new Uint32Array(ends.length).fill(1) };
+  const request = { sequenceLength, isPacked, splitsRows: false, includes: () => true };
+  const { lengths, sampleEnds, positions } = planPacking(rows, request);
+  // Samples are in the order of their longest document.
+  const documents = Array.from({ length: batchSize }, (_, at) => {
+    const sample = Math.floor(((at + 0.5) / batchSize) * sampleEnds.length);
+    return [...lengths.subarray(sampleEnds[sample - 1] ?? 0, sampleEnds[sample])];
+  });
+  return { documents, padding: 1 - positions / (sampleEnds.length * sequenceLength) };
+}

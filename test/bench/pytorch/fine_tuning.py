@@ -1,0 +1,78 @@
+"""The PyTorch side of `npm run bench -- fine-tuning`: transformers and PEFT, compiled, with each given attention."""
+
+import argparse
+import json
+
+import torch
+import transformers
+from document import print_document
+from train import attempt, measure
+
+
+def build_model(case, attention, device, is_mixed):
+    config = transformers.AutoConfig.for_model(**case["config"], use_cache=False)
+    kind = transformers.AutoModelForMaskedLM if config.model_type == "bert" else transformers.AutoModelForCausalLM
+    dtype = torch.bfloat16 if is_mixed and "loraRank" in case else torch.float32
+    with device:
+        model = kind.from_config(config, attn_implementation=attention, dtype=dtype)
+    if "loraRank" not in case:
+        return model
+    import peft
+
+    # PEFT keeps the adapters of a bfloat16 model in float32.
+    return peft.get_peft_model(model, peft.LoraConfig(r=case["loraRank"], target_modules="all-linear"))
+
+
+def build_batch(case, vocabulary_size, device):
+    """Without a mask, transformers confines attention to the documents that the positions describe."""
+    ids = torch.randint(vocabulary_size, (case["batchSize"], case["sequenceLength"]))
+    labels, positions = ids.clone(), torch.zeros_like(ids)
+    for sample, lengths in enumerate(case["documents"]):
+        positions[sample, : sum(lengths)] = torch.cat([torch.arange(length) for length in lengths])
+        labels[sample, sum(lengths) :] = -100
+    batch = {"input_ids": ids, "labels": labels} | ({"position_ids": positions} if case["isPacked"] else {})
+    return {name: tensor.to(device) for name, tensor in batch.items()}
+
+
+def measure_attention(options, attention, device):
+    is_mixed = options.precision == "bfloat16"
+    model = build_model(options.case, attention, device, is_mixed).train()
+    batch = build_batch(options.case, model.config.vocab_size, device)
+    trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
+    optimizer = torch.optim.AdamW(trained, lr=1e-5, fused=True)
+    torch.compiler.reset()
+    compiled = torch.compile(model)
+
+    def step():
+        with torch.autocast(device.type, torch.bfloat16, enabled=is_mixed):
+            loss = compiled(**batch).loss
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(trained, 1.0)
+        optimizer.step()
+        optimizer.zero_grad()
+        return loss.detach()
+
+    return {"attention": attention} | measure(step, options, device, "compile")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--case", type=json.loads, required=True, help="see fine-tuning/cases.ts")
+    parser.add_argument("--attentions", required=True)
+    parser.add_argument("--device", choices=["gpu", "cpu"], required=True)
+    parser.add_argument("--precision", required=True)
+    parser.add_argument("--steps", type=int, required=True)
+    options = parser.parse_args()
+    if "quantization" in options.case:
+        parser.error("QLoRA is measured only in Hayate; add --memory-budget 12Gi")
+    options.batch, options.warm_up, options.windows = options.case["batchSize"], 5, 1
+    device = torch.device("cuda" if options.device == "gpu" else "cpu")
+    results = [
+        attempt(attention, lambda: measure_attention(options, attention, device))
+        for attention in options.attentions.split(",")
+    ]
+    print_document("fine-tuning", options.case, device, options.steps, [result for result in results if result])
+
+
+if __name__ == "__main__":
+    main()
