@@ -52,6 +52,13 @@ describe('the built-in fine-tuning programs', function () {
     });
   }
 
+  it('image-classification keeps the labels of a head that has the classes of the folder', async () => {
+    const config = { id2label: { 0: 'vertical', 1: 'diagonal', 2: 'horizontal' } };
+    const { training } = await train('image-classification', { model: fixture('vit'), config, ...images });
+    assert.deepEqual(training.model.pretrained?.config['id2label'], config.id2label);
+    assert.deepEqual(training.model.metadata?.classes, Object.values(config.id2label));
+  });
+
   it('causal-lm trains on text, and prompts with the first words of an indented document', async () => {
     const data = mkdtempSync(join(tmpdir(), 'hayate-text-'));
     try {
@@ -67,7 +74,7 @@ describe('the built-in fine-tuning programs', function () {
     ['wasm', ''],
     ['xla', ' @native'],
   ] as const)
-    for (const model of ['llama3', 'gpt2'])
+    for (const model of ['llama3', 'gemma3', 'gpt2'])
       it(`causal-lm has the same loss and updates with and without packing, for ${model} on ${engine}${tag}`, async () => {
         const folder = mkdtempSync(join(tmpdir(), 'hayate-packing-'));
         try {

@@ -184,6 +184,18 @@ describe('fine-tuning methods', function () {
       assert.deepEqual(training.model.pretrained?.config['id2label'], { 0: '9', 1: '10' });
     });
 
+    it('keeps the labels of the pretrained head', async () => {
+      const config = { id2label: { 0: 'good', 1: 'bad', 2: 'fair' } };
+      for (const labels of [
+        ['bad', 'fair', 'good'],
+        [2, 1, 0],
+      ]) {
+        const rows = labels.map((label) => ({ text: 'a', label }));
+        const { training } = await (await open('text-classification', 'bert-classifier', rows, { config })).train();
+        assert.deepEqual(training.model.pretrained?.config['id2label'], config.id2label);
+      }
+    });
+
     it('names a row of another class, and a column without classes', async () => {
       const rows = ['x', 'y', 'z'].map((label) => ({ text: 'a', label }));
       const dataset = async (more: object) => await (await open('text-classification', 'bert', rows, more)).dataset();

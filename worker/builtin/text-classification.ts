@@ -3,6 +3,7 @@ import { sharedAcrossThreads } from '../data/scope.ts';
 import { openFiles } from '../data/shards/files.ts';
 import { readRows, textExtensions } from '../data/text/rows.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
+import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
 import { isRecord } from '../program/options.ts';
@@ -32,7 +33,7 @@ export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { classes: labels = await valuesInData(parameters) } = parameters;
+    const labels = await classesOf(parameters);
     return build(tf, { sequenceLength: await data.sequenceLength(parameters), labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
@@ -54,13 +55,22 @@ async function openEncoder(parameters: Parameters) {
 }
 
 async function withClasses(open: typeof data.training, context: { parameters: Parameters }) {
-  return { ...(await open(context)), classes: context.parameters.classes ?? (await valuesInData(context.parameters)) };
+  return { ...(await open(context)), classes: await classesOf(context.parameters) };
+}
+
+/** If the data has the classes of the pretrained head, by name or index, they keep their labels and so the head. */
+async function classesOf(parameters: Parameters): Promise<string[]> {
+  if (parameters.classes !== undefined) return parameters.classes;
+  const found = await valuesInData(parameters);
+  const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
+  const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));
+  return isAll(known) || isAll(known.map((_, index) => String(index))) ? known : found;
 }
 
 /** What the label column holds for each class: its name, or with `classes` perhaps its index. */
 async function labelValues(parameters: Parameters): Promise<readonly string[]> {
   const found = await valuesInData(parameters);
-  const { classes = found } = parameters;
+  const classes = await classesOf(parameters);
   const indices = classes.map((_, index) => String(index));
   const matches = (values: readonly string[]) => found.filter((value) => values.includes(value)).length;
   return matches(indices) > matches(classes) ? indices : classes;

@@ -6,6 +6,7 @@ import { textDataset } from '../../data/text/text-dataset.ts';
 import { openEngine } from '../../engine/open.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
+import { safetensorsFile } from '../safetensors-format.ts';
 import { trainedModel, writeModel } from '../write-model.ts';
 import { fromPretrained, type PretrainedOptions } from './from-pretrained.ts';
 import { fixture, readSafetensors, start } from './testing/fine-tune.ts';
@@ -74,6 +75,21 @@ describe('a merged export', function () {
     assert.equal(String(read('chat_template.jinja')), template);
     assert.deepEqual(readJson('tokenizer_config.json'), { chat_template: template, legacy: true });
     assert.deepEqual(readJson('generation_config.json'), { eos_token_id: [0, 31] });
+  });
+
+  it('drops the copy of a tied head that some published files have', async () => {
+    const base = join(folder, 'base');
+    cpSync(fixture('qwen3'), base, { recursive: true });
+    const weights = await readSafetensors(fixture('qwen3/model.safetensors'));
+    const repeated = Object.entries({ ...weights, 'lm_head.weight': weights['model.embed_tokens.weight']! });
+    const { name, content } = safetensorsFile(
+      'model.safetensors',
+      repeated.map(([key, each]) => ({ name: key, ...each })),
+      {},
+    );
+    await defaultStorage.write(join(base, name), content);
+    await merge(base);
+    assert.deepEqual(await readSafetensors(join(folder, 'merged/model.safetensors')), weights);
   });
 
   it('does not replace its base model', async () => {

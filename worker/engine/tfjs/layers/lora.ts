@@ -67,7 +67,11 @@ export class LoraDense extends ConfiguredLayer<LoraDenseOptions> {
   }
 }
 
-export interface LoraEmbeddingOptions extends LayerOptions, Omit<LoraOptions, 'dropout'> {
+export interface LoraEmbeddingOptions extends LayerOptions {
+  /** PEFT's `r`. */
+  rank: number;
+  /** The update is scaled by `alpha / rank`. Default: `rank`. */
+  alpha?: number | undefined;
   /** Rows of the table. */
   inputDim: number;
   /** Output features. */

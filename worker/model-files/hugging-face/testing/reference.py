@@ -1,6 +1,7 @@
 """Reference numbers from transformers and PEFT, in float32 and without dropout.
 
-reference.py fixtures                 rewrites fixtures/: tiny random checkpoints and their references
+reference.py fixtures                 rewrites fixtures/: tiny random checkpoints and their references;
+                                      run methods_reference.py afterwards
 reference.py compare CASE EXPORT OUT  writes the reference of a case (JSON) to OUT, with the logits of Hayate's EXPORT
 
 The inputs and the optimizer are those of fine-tune.ts.
