@@ -63,8 +63,8 @@ describe('README', () => {
     assert.deepEqual(names, ['infiniband', 'roce', 'efa', 'gke']);
   });
 
-  it('and the installation guide show valid manifests', async () => {
-    const [manifest = '', ...others] = blocks(read('docs/guides/install.md'), 'yaml').filter((text) =>
+  it('and the scheduling guide show valid manifests', async () => {
+    const [manifest = '', ...others] = blocks(read('docs/guides/scheduling.md'), 'yaml').filter((text) =>
       text.includes('TrainingJob\n'),
     );
     assert.deepEqual(others, []);
