@@ -105,3 +105,19 @@ export const failurePolicy = z
     backoff: { initialSeconds: 5, factor: 2, maxSeconds: 300, resetAfterSeconds: 1800 },
     forceDeleteAfterSeconds: 120,
   });
+
+/** An entry of `status.failures`. */
+export const failure = z.object({
+  attempt: z.int32(),
+  class: z.string().max(64),
+  rank: z.int32().optional(),
+  pod: z.string().max(253).optional(),
+  node: z.string().max(253).optional(),
+  container: z.string().max(63).optional(),
+  exitCode: z.int32().optional(),
+  reason: z.string().max(256),
+  message: z.string().max(1024),
+  logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
+  step: z.int().optional(),
+  time: z.iso.datetime(),
+});

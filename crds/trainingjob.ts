@@ -4,7 +4,7 @@ import { type CelRule, cel } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
-import { failurePolicy } from './failure-policy.ts';
+import { failure, failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
 import { jobDefaults } from './job-defaults.ts';
 import { managedBy, managedByImmutable } from './managed-by.ts';
@@ -231,21 +231,6 @@ const condition = z.object({
   lastTransitionTime: time,
   reason: z.string().min(1).max(1024),
   message: z.string().max(32_768),
-});
-
-const failure = z.object({
-  attempt: z.int32(),
-  class: z.string().max(64),
-  rank: z.int32().optional(),
-  pod: z.string().max(253).optional(),
-  node: z.string().max(253).optional(),
-  container: z.string().max(63).optional(),
-  exitCode: z.int32().optional(),
-  reason: z.string().max(256),
-  message: z.string().max(1024),
-  logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
-  step: z.int().optional(),
-  time,
 });
 
 export const phases = [

@@ -64,7 +64,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
   const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
   const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
   // Variables do not affect scheduling, and may hold secrets.
-  const containers = spec.containers.map(({ env: _, ...container }) => container);
+  const containers = spec.containers.map((container) => ({ ...container, env: [] }));
   const annotation = (name: string) => metadata.annotations?.[`${kueueGroup}/podset-${name}`];
   const topologyRequest = {
     required: annotation('required-topology'),
