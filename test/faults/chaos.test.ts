@@ -46,7 +46,7 @@ async function disturb(target: Target, faults: ReturnType<typeof planFaults>): P
   return savedStep;
 }
 
-async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof small): Promise<void> {
+async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof small, sharded = false): Promise<void> {
   const { width, batchMs, everySteps, timeoutSeconds, volumeMiB } = size;
   const s3 = storage === 'S3' ? await startS3Server() : undefined;
   if (s3 === undefined) configure(`mount -t tmpfs -o size=${volumeMiB}m volume /run`);
@@ -54,7 +54,11 @@ async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof sma
   const cluster = await freshCluster();
   console.log(`seed ${seed}; a failed run leaves its logs in ${cluster.directory}`);
   const [name, directory] = ['disturbed', s3?.url ?? '/run'];
+  const containers = [{ name: 'worker', env: [{ name: 'HAYATE_ENGINE', value: 'xla' }] }];
+  // The digest of sharded weights is comparable only with that of the same sharding.
+  const common = sharded && { workers: { replicas: 2, template: { spec: { containers } } }, memory: { sharding: 'Full' } };
   const spec = {
+    ...common,
     communication: { heartbeatTimeoutSeconds: timeoutSeconds },
     // A busy machine needs the default timeout to upload a part of a large checkpoint.
     checkpoint: { directory, everySteps, ...(size === small && { timeoutSeconds }) },
@@ -74,10 +78,15 @@ async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof sma
   await edit({ suspend: false, training: { steps } });
   const actual = await finalDigests(cluster, name);
   assert.equal(actual.length, 2);
+  if (sharded) {
+    const stored = (await s3!.contents()).objects.flatMap((file) => /\d+\/step-.*/.exec(file) ?? []);
+    const indexes = stored.filter((file) => !file.includes('.shard-'));
+    assert.equal(stored.length, 3 * indexes.length, `each checkpoint has two shards: ${stored.join(', ')}`);
+  }
 
   await createJob(
     cluster,
-    faultyJob('undisturbed', { steps, parameters: { width } }, { checkpoint: { everySteps: steps } }),
+    faultyJob('undisturbed', { steps, parameters: { width } }, { ...common, checkpoint: { everySteps: steps } }),
   );
   assert.deepEqual(actual, await finalDigests(cluster, 'undisturbed'));
   assert.deepEqual(workerPids(cluster.directory), [], 'worker processes leaked');
@@ -96,6 +105,11 @@ describe('a job under random faults ends with the weights of an undisturbed run'
   describe('at full size @long', () => {
     // The namespaces cannot reach the package repository.
     before(installSeaweedFs);
+
+    it(
+      'after 25 faults with fully sharded weights on S3',
+      inNamespaces(() => chaos('S3', 25, small, true)),
+    );
 
     for (const storage of ['a volume', 'S3'] as const) {
       it(

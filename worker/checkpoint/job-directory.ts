@@ -14,7 +14,8 @@ import { removeOrphans } from './shard-files.ts';
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/result.json          the result of a finished run
  *
- * If the state is sharded, each safetensors file has its shards next to it, as <name>.shard-I-of-N.<digest>.safetensors.
+ * The shards of a file, if it has any, are next to it: <name>.shard-I-of-N.<digest>.safetensors.
+ *
  * Each attempt writes only to its own directory, since a worker on a lost node may keep writing after the next attempt
  * has started. Exported models (rank/saver.ts) and TensorBoard logs (rank/tensorboard) are stored next to the jobs.
  */

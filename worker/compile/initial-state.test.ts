@@ -41,6 +41,22 @@ describe('deferred initialization', function () {
     assert.ok(process.memoryUsage.rss() - residentBytes < 2 ** 29);
   });
 
+  it('gives the same values with any number of shards', async () => {
+    const key = [5, 6] as const;
+    const counted = () => Float32Array.from({ length: 40_001 }, (_, at) => at);
+    const initializations = [{ mean: 0, scale: 1, key }, { mean: 0, scale: 1, limit: 2, key }, 0.5, counted];
+    const tensors = initializations.map((initialization, at) => ({ name: `${at}`, shape: [40_001], initialization }));
+    const expected = initialState({ tensors }).tensors.map(({ data }) => data);
+    for (const count of [2, 3, 64]) {
+      const shards = Array.from({ length: count }, (_, index) =>
+        allocateState({ tensors: tensors.map((tensor) => ({ ...tensor, shard: { index, count } })) }),
+      );
+      for (const state of shards) await initializeState({ tensors }, state);
+      const joined = (at: number) => Float32Array.from(shards.flatMap((state) => [...state.tensors[at]!.data]));
+      assert.deepEqual([...tensors.keys()].map(joined), expected);
+    }
+  });
+
   it('gives the values of immediate initialization, also on threads and if the program reads a weight', async () => {
     const request = requestFor((tf) => {
       const model = tf.sequential({

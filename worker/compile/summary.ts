@@ -17,7 +17,7 @@ export interface PlanSummary {
   choices: readonly string[];
 }
 
-/** Sent by the compute thread after compilation. Only `choices`, shard indices and the predicted peak may differ between ranks. */
+/** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
 export interface BuildSummary extends PlanSummary {
   kind: 'built';
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */

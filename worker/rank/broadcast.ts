@@ -18,8 +18,8 @@ export async function replicaDigest({ tensors, frozen = [], ...counters }: Train
 }
 
 /**
- * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that the transfer
- * does not count against the timeout of the first all-reduce.
+ * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that
+ * the transfer does not count against the timeout of the first all-reduce.
  */
 export async function broadcastState(
   { config: { rank }, log }: Context,

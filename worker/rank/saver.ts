@@ -53,8 +53,8 @@ interface FrozenWeights {
 /**
  * Writes checkpoints sequentially in the background. If several states are queued, only the newest is written.
  *
- * If the state is sharded, every rank has a saver and queues the same states. Those of the ranks other than 0 only write
- * shards. A save then ends on all ranks together, after rank 0 has written the index and pruned.
+ * If the state is sharded, every rank has a saver and queues the same states. Those of the ranks other than 0 only
+ * write shards. A save then ends on all ranks together, after rank 0 has written the index and pruned.
  */
 export class Saver {
   readonly #options: SaverOptions;

@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { chunkBytes } from '../../checkpoint/state-buffer.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { copiedFiles, type PretrainedInfo, type WeightMapping } from '../../program/pretrained.ts';
@@ -152,7 +153,11 @@ function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[]
     const firstOutput = end;
     end += entry.shape[0] as number;
     async function* chunks() {
-      yield transposeOutputs(await load(tensor), firstOutput, entry.shape);
+      const values = await load(tensor);
+      const [outputs = 1, ...rest] = entry.shape;
+      const outputsPerChunk = Math.ceil(chunkBytes / 4 / elementsOf(rest));
+      for (let at = 0; at < outputs; at += outputsPerChunk)
+        yield transposeOutputs(values, firstOutput + at, [Math.min(outputsPerChunk, outputs - at), ...rest]);
     }
     return { ...entry, chunks };
   });

@@ -1,0 +1,125 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { globSync, statSync } from 'node:fs';
+import path from 'node:path';
+import { env } from 'node:process';
+import { installProblem } from '../../worker/engine/install/installed.ts';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
+import { formatBytes } from '../../worker/format.ts';
+import { fixture, readSafetensors } from '../../worker/model-files/hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../../worker/model-files/hugging-face/testing/hub-server.ts';
+import { transformersPython } from '../../worker/model-files/hugging-face/testing/python.ts';
+import { engineEnvOf } from './engine-env.ts';
+import { complete, outputs, programNamed } from './outcomes.ts';
+import { type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
+
+const xla = { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' };
+const commands = path.resolve(import.meta.dirname, '../../crds/examples/hugging-face/commands.jsonl');
+const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
+
+const fineTuning = (model: string, sequenceLength: number): WorkerGroupOptions => ({
+  program: { builtin: 'causal-lm' },
+  parameters: { model, data: commands, sequenceLength, packing: false, lrSchedulerType: 'constant', prompts: ['Hi'], maxNewTokens: 2 },
+});
+
+/** Prints the loss on the commands, or on random tokens if there is no file. Fails unless all weights load. */
+const lossInTransformers = `
+import json, sys, torch, transformers
+folder, *data = sys.argv[1:]
+model, info = transformers.AutoModelForCausalLM.from_pretrained(folder, dtype=torch.float32, output_loading_info=True)
+assert not any(info.values()), info
+batches = [torch.randint(model.config.vocab_size, (1, 16))]
+if data:
+    tokenizer = transformers.AutoTokenizer.from_pretrained(folder)
+    rows = [json.loads(line) for line in open(data[0])][:16]
+    batches = [tokenizer(row["prompt"] + row["completion"], return_tensors="pt").input_ids for row in rows]
+with torch.no_grad():
+    print(sum(model(ids, labels=ids).loss.item() for ids in batches) / len(batches))
+`;
+const lossOf = (...args: string[]) => Number(execFileSync(transformersPython(), ['-c', lossInTransformers, ...args], { stdio: 'pipe' }));
+
+describe('a fully sharded language model that trains on four ranks, is killed and resumes on three', function () {
+  this.timeout(3_000_000);
+  let rig: WorkerRig;
+  let mps: Mps | undefined;
+  beforeEach(() => {
+    rig = new WorkerRig();
+  });
+  afterEach(async () => {
+    await rig.close();
+    await mps?.stop();
+  });
+  const exported = (name = 'job') => path.join(rig.directory, 'checkpoints/models/default', name);
+
+  /** @param changes to the options of each attempt */
+  async function killAndResume(options: WorkerGroupOptions, changes: (attempt: number) => Promise<WorkerGroupOptions> = async () => ({})) {
+    const job: WorkerGroupOptions = { ...patience, env: xla, ...options, sharding: 'Full', globalBatchSize: 12, checkpoint: { keep: 1 } };
+    const workers = rig.start({ ...job, worldSize: 4, steps: 1000, everySteps: 2, ...(await changes(1)) });
+    await workers[0]!.waitForOutput(/wrote \S+step-\d+/);
+    for (const worker of workers) worker.signal('SIGKILL');
+    await Promise.all(workers.map(({ ended }) => ended));
+
+    const saved = Number(/step-(\d+)/.exec(rig.checkpoints().at(-1)!)![1]);
+    const steps = saved + 2;
+    const resumed = await complete(rig, { ...job, worldSize: 3, steps, attempt: 2, ...(await changes(2)) });
+    assert.match(outputs(resumed.workers), new RegExp(`from step ${saved} to ${steps}`));
+    const shards = globSync(`${rig.directory}/checkpoints/uid-1/*/step-*.shard-*`);
+    assert.equal(shards.length, 3, shards.join());
+    const shareBytes = Math.max(...shards.map((file) => statSync(file).size));
+    return { steps, shareBytes, peakBytes: resumed.reports.map(({ memory }) => memory.host!.peakBytes) };
+  }
+  const logMemory = ({ shareBytes, peakBytes }: Awaited<ReturnType<typeof killAndResume>>) =>
+    console.log(`      share of the state ${formatBytes(shareBytes)}, peak host memory ${peakBytes.map((bytes) => formatBytes(bytes)).join(', ')}`);
+
+  it('ends with the weights of one rank, and each pod downloads the model once @native', async () => {
+    const hub = new HubServer(fixture('llama3'));
+    try {
+      const job = { ...fineTuning('test/llama', 64), env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` } };
+      const pods = { processesPerWorker: 2, envByWorker: [{}, { HF_HUB_CACHE: `${rig.directory}/hub-1` }] };
+      const { steps } = await killAndResume(job, async (attempt) => (attempt === 1 ? pods : {}));
+      const downloads = hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
+      assert.deepEqual(downloads, [1, 1, 2, 2].map((file) => `model-0000${file}-of-00002.safetensors`));
+      await complete(rig, { ...patience, ...job, worldSize: 1, globalBatchSize: 12, steps, jobUid: 'uid-2', jobName: 'whole' });
+    } finally {
+      hub.close();
+    }
+    const initial = await readSafetensors(fixture('llama3/model.safetensors.index.json'));
+    const expected = await readSafetensors(`${exported('whole')}/model.safetensors`);
+    const actual = await readSafetensors(`${exported()}/model.safetensors`);
+    assert.deepEqual(Object.keys(actual), Object.keys(expected));
+    for (const [name, { data }] of Object.entries(expected)) {
+      const distanceTo = (other: Float32Array) => Math.hypot(...data.map((value, at) => value - other[at]!));
+      assert.ok(distanceTo(actual[name]!.data) < 0.02 * distanceTo(initial[name]!.data), name);
+    }
+  });
+
+  it('exports SmolLM2-135M with a lower loss in transformers @long', async () => {
+    const model = 'HuggingFaceTB/SmolLM2-135M';
+    logMemory(await killAndResume({ ...fineTuning(model, 32), env: { ...(env as Record<string, string>), ...xla } }));
+    const [before, after] = [lossOf(model, commands), lossOf(exported(), commands)];
+    console.log(`      loss ${before.toFixed(2)} before, ${after.toFixed(2)} after`);
+    assert.ok(after < 0.9 * before);
+  });
+
+  it('exports a random Llama 3.2 1B for transformers, with bounded host memory @gpu', async function () {
+    // HAYATE_TEST_DEVICE=cpu is a dry run with a small model.
+    const device = env['HAYATE_TEST_DEVICE'];
+    if (device !== 'cpu' && device !== 'gpu') return skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+    const problem = installProblem(env, device);
+    if (problem !== undefined) return skipTest(this, problem);
+    const parameters = device === 'gpu' ? { hiddenSize: 2048, vocabularySize: 128_256 } : { layers: 1, hiddenSize: 64, vocabularySize: 100 };
+    const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8', HAYATE_GPU_MEMORY_LIMIT_MIB: '24576' };
+    const job = { program: programNamed('llama'), parameters, device, precision: 'BFloat16' } as const;
+    const memory = await killAndResume(job, async () => {
+      // New MPS clients can hang after a client was killed.
+      await mps?.stop();
+      mps = device === 'gpu' ? await startMps(env) : undefined;
+      return { env: { ...xla, ...shared, ...mps?.environment } };
+    });
+    logMemory(memory);
+    const largestBytes = 4 * parameters.hiddenSize * parameters.vocabularySize;
+    assert.ok(Math.max(...memory.peakBytes) <= 2 * memory.shareBytes + largestBytes + 5 * 2 ** 30);
+    assert.ok(Math.abs(lossOf(exported()) - Math.log(parameters.vocabularySize)) < 1.5);
+  });
+});
