@@ -24,25 +24,32 @@ describe('workers with a sharded state @native', function () {
 
   it('save through rank 0 if only it has the volume, and pass over a truncated shard', async () => {
     const job: WorkerGroupOptions = { worldSize: 2, steps: 8, everySteps: 5, env, envByWorker: volumeOnRank0() };
-    const first = await complete(rig, { ...job, sharding: 'Optimizer' as const });
+    const first = await complete(rig, { ...job, sharding: 'Optimizer' });
     assert.match(outputs(first.workers), /rank 1 cannot write to checkpoint.directory .* pass through rank 0/);
     assert.equal(files('uid-1/1/step-*.shard-*').length, 4);
     assert.ok(!existsSync(`${rig.directory}/pod`));
 
     const [damaged = ''] = files('uid-1/1/step-8.shard-1-of-2.*');
     truncateSync(damaged, 100);
-    const second = await complete(rig, { ...job, sharding: 'Optimizer' as const, attempt: 2 });
+    const second = await complete(rig, { ...job, sharding: 'Optimizer', attempt: 2 });
     assert.ok(outputs(second.workers).includes(`is not used: shard ${path.basename(damaged)}: truncated`));
     assert.match(outputs(second.workers), /from step 5 to 8/);
     assert.equal(second.digest, first.digest);
     assert.ok(!existsSync(damaged));
   });
 
-  it('keep the best model, and hand it to a job that resumes with another sharding', async () => {
+  it('refuse weights that span pods without shared storage', async () => {
+    const workers = rig.start({ worldSize: 2, sharding: 'Full', env, envByWorker: volumeOnRank0() });
+    const { code, termination } = await workers[0]!.ended;
+    assert.deepEqual([code, termination?.reason], [2, 'StorageNotShared'], outputs(workers));
+    assert.match(termination!.message, /rank 1 cannot write to checkpoint.directory .* s3:\/\/ URL/);
+  });
+
+  it('keep the best model, and hand it to a job that resumes at another world size', async () => {
     const job = { program: programNamed('overfitting'), worldSize: 2, env };
-    await complete(rig, { ...job, sharding: 'Optimizer' as const, steps: 10, jobName: 'first' });
+    await complete(rig, { ...job, sharding: 'Full', steps: 10, jobName: 'first' });
     const checkpoint = { resumeFrom: 'first' };
-    const next = { ...job, sharding: 'Optimizer' as const, worldSize: 3, steps: 15, jobUid: 'uid-2', checkpoint };
+    const next: WorkerGroupOptions = { ...job, sharding: 'Full', worldSize: 3, steps: 15, jobUid: 'uid-2', checkpoint };
     assert.match(outputs((await complete(rig, next)).workers), /from step 10 to 15/);
     assert.deepEqual(exported('job/best'), exported('first/best'));
     assert.notDeepEqual(exported('job/best'), exported('job'));

@@ -18,9 +18,9 @@ const xla = { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' };
 const commands = path.resolve(import.meta.dirname, '../../crds/examples/hugging-face/commands.jsonl');
 const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
 
-const fineTuning = (model: string, sequenceLength: number): WorkerGroupOptions => ({
+const fineTuning = (model: string, sequenceLength: number, config = {}): WorkerGroupOptions => ({
   program: { builtin: 'causal-lm' },
-  parameters: { model, data: commands, sequenceLength, packing: false, lrSchedulerType: 'constant', prompts: ['Hi'], maxNewTokens: 2 },
+  parameters: { model, config, data: commands, sequenceLength, packing: false, lrSchedulerType: 'constant', prompts: ['Hi'], maxNewTokens: 2 },
 });
 
 /** Prints the loss on the commands, or on random tokens if there is no file. Fails unless all weights load. */
@@ -75,7 +75,7 @@ describe('a fully sharded language model that trains on four ranks, is killed an
   it('ends with the weights of one rank, and each pod downloads the model once @native', async () => {
     const hub = new HubServer(fixture('llama3'));
     try {
-      const job = { ...fineTuning('test/llama', 64), env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` } };
+      const job = { ...fineTuning('test/llama', 64, { max_position_embeddings: 64 }), env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` } };
       const pods = { processesPerWorker: 2, envByWorker: [{}, { HF_HUB_CACHE: `${rig.directory}/hub-1` }] };
       const { steps } = await killAndResume(job, async (attempt) => (attempt === 1 ? pods : {}));
       const downloads = hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
