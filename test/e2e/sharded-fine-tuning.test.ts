@@ -20,7 +20,16 @@ const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSe
 
 const fineTuning = (model: string, sequenceLength: number, config = {}): WorkerGroupOptions => ({
   program: { builtin: 'causal-lm' },
-  parameters: { model, config, data: commands, sequenceLength, packing: false, lrSchedulerType: 'constant', prompts: ['Hi'], maxNewTokens: 2 },
+  parameters: {
+    model,
+    config,
+    data: commands,
+    sequenceLength,
+    packing: false,
+    lrSchedulerType: 'constant',
+    prompts: ['Hi'],
+    maxNewTokens: 2,
+  },
 });
 
 /** Prints the loss on the commands, or on random tokens if there is no file. Fails unless all weights load. */
@@ -37,7 +46,8 @@ if data:
 with torch.no_grad():
     print(sum(model(ids, labels=ids).loss.item() for ids in batches) / len(batches))
 `;
-const lossOf = (...args: string[]) => Number(execFileSync(transformersPython(), ['-c', lossInTransformers, ...args], { stdio: 'pipe' }));
+const lossOf = (...args: string[]) =>
+  Number(execFileSync(transformersPython(), ['-c', lossInTransformers, ...args], { stdio: 'pipe' }));
 
 describe('a fully sharded language model that trains on four ranks, is killed and resumes on three', function () {
   this.timeout(3_000_000);
@@ -53,8 +63,18 @@ describe('a fully sharded language model that trains on four ranks, is killed an
   const exported = (name = 'job') => path.join(rig.directory, 'checkpoints/models/default', name);
 
   /** @param changes to the options of each attempt */
-  async function killAndResume(options: WorkerGroupOptions, changes: (attempt: number) => Promise<WorkerGroupOptions> = async () => ({})) {
-    const job: WorkerGroupOptions = { ...patience, env: xla, ...options, sharding: 'Full', globalBatchSize: 12, checkpoint: { keep: 1 } };
+  async function killAndResume(
+    options: WorkerGroupOptions,
+    changes: (attempt: number) => Promise<WorkerGroupOptions> = async () => ({}),
+  ) {
+    const job: WorkerGroupOptions = {
+      ...patience,
+      env: xla,
+      ...options,
+      sharding: 'Full',
+      globalBatchSize: 12,
+      checkpoint: { keep: 1 },
+    };
     const workers = rig.start({ ...job, worldSize: 4, steps: 1000, everySteps: 2, ...(await changes(1)) });
     await workers[0]!.waitForOutput(/wrote \S+step-\d+/);
     for (const worker of workers) worker.signal('SIGKILL');
@@ -70,17 +90,33 @@ describe('a fully sharded language model that trains on four ranks, is killed an
     return { steps, shareBytes, peakBytes: resumed.reports.map(({ memory }) => memory.host!.peakBytes) };
   }
   const logMemory = ({ shareBytes, peakBytes }: Awaited<ReturnType<typeof killAndResume>>) =>
-    console.log(`      share of the state ${formatBytes(shareBytes)}, peak host memory ${peakBytes.map((bytes) => formatBytes(bytes)).join(', ')}`);
+    console.log(
+      `      share of the state ${formatBytes(shareBytes)}, peak host memory ${peakBytes.map((bytes) => formatBytes(bytes)).join(', ')}`,
+    );
 
   it('ends with the weights of one rank, and each pod downloads the model once @native', async () => {
     const hub = new HubServer(fixture('llama3'));
     try {
-      const job = { ...fineTuning('test/llama', 64, { max_position_embeddings: 64 }), env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` } };
+      const job = {
+        ...fineTuning('test/llama', 64, { max_position_embeddings: 64 }),
+        env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` },
+      };
       const pods = { processesPerWorker: 2, envByWorker: [{}, { HF_HUB_CACHE: `${rig.directory}/hub-1` }] };
       const { steps } = await killAndResume(job, async (attempt) => (attempt === 1 ? pods : {}));
       const downloads = hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
-      assert.deepEqual(downloads, [1, 1, 2, 2].map((file) => `model-0000${file}-of-00002.safetensors`));
-      await complete(rig, { ...patience, ...job, worldSize: 1, globalBatchSize: 12, steps, jobUid: 'uid-2', jobName: 'whole' });
+      assert.deepEqual(
+        downloads,
+        [1, 1, 2, 2].map((file) => `model-0000${file}-of-00002.safetensors`),
+      );
+      await complete(rig, {
+        ...patience,
+        ...job,
+        worldSize: 1,
+        globalBatchSize: 12,
+        steps,
+        jobUid: 'uid-2',
+        jobName: 'whole',
+      });
     } finally {
       hub.close();
     }
@@ -108,7 +144,10 @@ describe('a fully sharded language model that trains on four ranks, is killed an
     if (device !== 'cpu' && device !== 'gpu') return skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
     const problem = installProblem(env, device);
     if (problem !== undefined) return skipTest(this, problem);
-    const parameters = device === 'gpu' ? { hiddenSize: 2048, vocabularySize: 128_256 } : { layers: 1, hiddenSize: 64, vocabularySize: 100 };
+    const parameters =
+      device === 'gpu'
+        ? { hiddenSize: 2048, vocabularySize: 128_256 }
+        : { layers: 1, hiddenSize: 64, vocabularySize: 100 };
     const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8', HAYATE_GPU_MEMORY_LIMIT_MIB: '24576' };
     const job = { program: programNamed('llama'), parameters, device, precision: 'BFloat16' } as const;
     const memory = await killAndResume(job, async () => {

@@ -56,7 +56,10 @@ async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof sma
   const [name, directory] = ['disturbed', s3?.url ?? '/run'];
   const containers = [{ name: 'worker', env: [{ name: 'HAYATE_ENGINE', value: 'xla' }] }];
   // The digest of sharded weights is comparable only with that of the same sharding.
-  const common = sharded && { workers: { replicas: 2, template: { spec: { containers } } }, memory: { sharding: 'Full' } };
+  const common = sharded && {
+    workers: { replicas: 2, template: { spec: { containers } } },
+    memory: { sharding: 'Full' },
+  };
   const spec = {
     ...common,
     communication: { heartbeatTimeoutSeconds: timeoutSeconds },

@@ -43,3 +43,11 @@ export function replicated<T extends TensorSpec>(tensors: readonly T[]): T[] {
 export function overlap(a: ElementRange, b: ElementRange): ElementRange {
   return { first: Math.max(a.first, b.first), end: Math.min(a.end, b.end) };
 }
+
+/** The indices of the shards that have elements of `range`. */
+export function shardsOverlapping(shape: readonly number[], count: number, { first, end }: ElementRange): number[] {
+  if (first >= end) return [];
+  const length = shardElements(elementsOf(shape), count);
+  const lowest = Math.floor(first / length);
+  return Array.from({ length: Math.ceil(end / length) - lowest }, (_, at) => lowest + at);
+}

@@ -6,7 +6,7 @@ import type { FileAccess } from '../storage/storage.ts';
 import { digestTensors } from './digest.ts';
 import { openFile, type ReadableFile, readBytes } from './file.ts';
 import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';
-import { type ElementRange, overlap, rangeOf } from './shards.ts';
+import { type ElementRange, overlap, rangeOf, shardsOverlapping } from './shards.ts';
 import { blockBytes, totalBytes } from './state-buffer.ts';
 
 /** The unit in which a tensor is read and verified. Its range is in elements of the whole tensor. */
@@ -48,10 +48,8 @@ export function openTensors(
     const blocks = async (range: ElementRange) => {
       const label = `tensor ${name}`;
       if (offset !== undefined) return split({ ...rangeOf({ shape }), file, offset, sha256, label }, range);
-      const parts = shards.map(async (shard, index) => {
-        const held = rangeOf({ shape, shard: { index, count: shards.length } });
-        const { first, end } = overlap(held, range);
-        if (first >= end) return [];
+      const parts = shardsOverlapping(shape, shards.length, range).map(async (index) => {
+        const [shard, held] = [shards[index]!, rangeOf({ shape, shard: { index, count: shards.length } })];
         opened[index] ??= openShard(joinLocation(file.path, '..', shard.name), shard, storage);
         const part = (await opened[index]).get(name);
         if (part?.offset === undefined || elementsOf(part.shape) !== held.end - held.first)

@@ -19,14 +19,19 @@ import {
 /** Fits the header of a checkpoint. */
 const maxReadBytes = 128 << 20;
 
+interface ServedFiles {
+  directory: string;
+  attempt: number;
+  storage: FileAccess;
+  /** Called for each range that has been sent. */
+  onRead?: () => void;
+}
+
 /**
  * Serves the safetensors files below `directory` to the other ranks of an attempt, with bounded memory.
  * @returns a function that removes the service
  */
-export function serveFiles(
-  server: grpc.Server,
-  { directory, attempt, storage }: { directory: string; attempt: number; storage: FileAccess },
-): () => void {
+export function serveFiles(server: grpc.Server, { directory, attempt, storage, onRead }: ServedFiles): () => void {
   const pathOf = (request: FileRequest) => {
     const isInside = path.relative(directory, request.path).split(path.sep)[0] !== '..';
     if (request.attempt === attempt && isInside && request.path.endsWith('.safetensors')) return request.path;
@@ -42,6 +47,7 @@ export function serveFiles(
     const data = new Uint8Array(bytes);
     await stream(call, [data.subarray(0, await storage.read(pathOf(call.request), offset, data))]);
     call.end();
+    onRead?.();
   };
   const write = async (call: AsyncIterable<FileRequest>): Promise<FileSize> => {
     const messages = call[Symbol.asyncIterator]();

@@ -5,8 +5,6 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import * as fc from 'fast-check';
-import { floatChunks } from './float-chunks.ts';
-import { readTensor, type SourceTensor } from './source-tensor.ts';
 import { memoryFile } from '../checkpoint/file.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
@@ -19,8 +17,10 @@ import { initialize } from '../rank/compute/initialize.ts';
 import type { Context } from '../rank/context.ts';
 import { initializeWeights } from '../rank/initial-weights.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
+import { floatChunks } from './float-chunks.ts';
 import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
+import { readTensor, type SourceTensor } from './source-tensor.ts';
 import { materialize } from './testing/materialize.ts';
 import { writeModel } from './write-model.ts';
 
@@ -204,7 +204,11 @@ describe('initial weights', () => {
       return file.read(offset, target);
     };
     const stored = { type: 'BF16', offset: 0, elements: 60 } as const;
-    const source: SourceTensor = { name: '', shape: [5, 4, 3], chunks: (range) => floatChunks({ ...file, read }, stored, range) };
+    const source: SourceTensor = {
+      name: '',
+      shape: [5, 4, 3],
+      chunks: (range) => floatChunks({ ...file, read }, stored, range),
+    };
     const transposed = tf.transpose(tf.tensor(values, [3, 4, 5])).dataSync();
     const property = fc.asyncProperty(fc.nat(59), fc.nat(59), async (a, b) => {
       const [first, end] = [Math.min(a, b), Math.max(a, b) + 1];

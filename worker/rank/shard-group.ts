@@ -49,7 +49,9 @@ export async function openShardGroup(
       throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
     }
     log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${advice}`);
-    return { ...direct, close: serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage }) };
+    const onRead = () => group.coordinator?.restartStartupTimeout();
+    const close = serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead });
+    return { ...direct, close };
   }
   if (!remoteRanks.includes(rank)) return direct;
   const remote = new RemoteFiles(group.rank0()!, group.credentials, job.attempt, (why) => {

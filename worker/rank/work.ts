@@ -283,6 +283,9 @@ class Attempt {
       case 'downloading':
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.downloading(report.progress);
+      case 'loading':
+        this.#group?.coordinator?.restartStartupTimeout();
+        return log.info(`read ${report.tensors} of ${report.total} initial weights`);
       case 'completions':
         return telemetry.generated(report);
       case 'step':

@@ -30,6 +30,7 @@ export async function initialize(
   { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
   { state, slotsOnly = false, opensOnly = false, initialWeights }: InitializeRequest,
   onDownload?: (progress: DownloadProgress) => void,
+  onRead?: (tensors: number, total: number) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
     const received = slotsOnly ? withoutSlots(allTensors(state)) : [];
@@ -44,9 +45,10 @@ export async function initialize(
   const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
   if (opensOnly) return { kind: 'initialized' };
   try {
-    for (const target of allTensors(state)) {
-      const tensor = fit.sources.get(target.name);
-      if (tensor !== undefined) await readTensor(tensor, target.data, rangeOf(target).first);
+    const targets = allTensors(state).filter(({ name }) => fit.sources.has(name));
+    for (const [at, target] of targets.entries()) {
+      await readTensor(fit.sources.get(target.name)!, target.data, rangeOf(target).first);
+      onRead?.(at + 1, targets.length);
     }
   } catch (cause) {
     throw weightsError(source, cause);

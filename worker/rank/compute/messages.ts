@@ -61,6 +61,8 @@ export type FromCompute =
   | { kind: 'downloading'; progress: DownloadProgress }
   /** See `RunRequest.agreeOnSnapshot`. The response is `snapshotDecision`. */
   | { kind: 'snapshotProposal'; isReady: boolean }
+  /** The number of initial weights that have been read. */
+  | { kind: 'loading'; tensors: number; total: number }
   | StoreRequest
   | IdentifiedBuild
   | Connected

@@ -64,6 +64,8 @@ type Build = Extract<ToCompute, { kind: 'build' }>;
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
 
+const loadingIntervalMs = 10_000;
+
 class Compute {
   readonly #port: MessagePort;
   readonly #change: (opened: ProgramAndEngine) => ProgramAndEngine;
@@ -178,7 +180,15 @@ class Compute {
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const { training } = this.#requireBuilt();
-    this.#post(await initialize(training, request, (progress) => this.#post({ kind: 'downloading', progress })));
+    let reportedMs = performance.now();
+    const onRead = (tensors: number, total: number) => {
+      if (performance.now() - reportedMs < loadingIntervalMs) return;
+      reportedMs = performance.now();
+      this.#post({ kind: 'loading', tensors, total });
+    };
+    this.#post(
+      await initialize(training, request, (progress) => this.#post({ kind: 'downloading', progress }), onRead),
+    );
   }
 
   #connect({ uniqueId, watch }: Connect): void {
