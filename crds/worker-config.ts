@@ -158,6 +158,10 @@ const validation = z.object({
 });
 export type ReportedValidation = z.output<typeof validation>;
 
+/** The field `validation` of a line in rank 0's log. The CLI prints these, since a report has only the latest. */
+export const loggedValidation = validation.extend({ isBest: z.boolean() });
+export type LoggedValidation = z.output<typeof loggedValidation>;
+
 const validations = {
   /** The latest validation. */
   validation: validation.optional(),

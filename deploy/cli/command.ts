@@ -2,6 +2,7 @@ import { Argument, Command, CommanderError, InvalidArgumentError, Option } from 
 import { nearest } from '@hayate/crds/nearest.ts';
 import { version } from '@hayate/crds/version.ts';
 import type { Terminal } from './output.ts';
+import { type Override, parseOverride } from './overrides.ts';
 
 export const defaultDirectory = '.hayate';
 /** The port is fixed, so that a kubeconfig stays valid when `hayate up` restarts. */
@@ -51,6 +52,13 @@ const source = new Argument(
   'a run directory, checkpoint directory, checkpoint file, s3:// URL or job name. A job is looked up in the latest ' +
     'local run that trained it, then on the cluster; with --context or --namespace, only on the cluster',
 );
+const set = new Option(
+  '--set <path=value>',
+  'override a field of each job, such as training.steps=100; the value is YAML, and null removes the field',
+).argParser((text, earlier: Override[] = []) => [
+  ...earlier,
+  parseOverride(text) ?? invalid('a field and its value, such as training.parameters.learningRate=0.01'),
+]);
 const json = (per: string) => new Option('--json', `print one JSON object per ${per}`).default(false);
 const directory = new Option('--directory <dir>', 'directory for runs').argParser(string).default(defaultDirectory);
 const context = new Option('--context <name>', 'kubeconfig context (default: the current context)').argParser(string);
@@ -93,12 +101,21 @@ function defineCommands(program: Command) {
       'job.yaml',
       'Run TrainingJobs on this machine',
       'A relative training.program.module is resolved against its manifest. ConfigMaps and Secrets in the manifests ' +
-        'are created first.',
+        'are created first. Ctrl-C saves a checkpoint, and prints the command that resumes from it.',
       trainingExitStatus,
     )
       .addArgument(files)
+      .addOption(set)
       .addOption(json('event'))
       .option('--keep', 'keep the cluster running after the jobs finish, until Ctrl-C', false)
+      .addOption(directory),
+    runs: command(
+      'runs',
+      '--json',
+      'List local runs with their parameters and results',
+      'Lists the jobs of hayate start and hayate run, oldest first.',
+    )
+      .addOption(json('job'))
       .addOption(directory),
     submit: command(
       'submit',
@@ -111,6 +128,7 @@ function defineCommands(program: Command) {
       trainingExitStatus,
     )
       .addArgument(files)
+      .addOption(set)
       .addOption(json('event'))
       .addOption(context)
       .addOption(namespace),
@@ -130,7 +148,9 @@ function defineCommands(program: Command) {
       'Checks each TrainingJob, builds its model and checks its first batch, without a cluster. A program that is ' +
         'not on this machine is reported as not checked.',
       'Exit status: 0 if all jobs are valid, otherwise 2.',
-    ).addArgument(files),
+    )
+      .addArgument(files)
+      .addOption(set),
     plan: command(
       'plan',
       'job.yaml --world-size 2,8,64 --bandwidth 25Gbit/s',
@@ -143,6 +163,7 @@ function defineCommands(program: Command) {
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )
       .addArgument(files)
+      .addOption(set)
       .option('--world-size <list>', `comma-separated numbers of ranks, up to ${maxWorldSize}`, (text) =>
         text.split(',').map(integer(1, maxWorldSize)),
       )
@@ -162,7 +183,7 @@ function defineCommands(program: Command) {
       .addOption(json('job'))
       .action((_files, { worldSize }, plan) => {
         const dependent = plan.options
-          .filter((option) => !['world-size', 'json'].includes(option.name()))
+          .filter((option) => !['world-size', 'json', 'set'].includes(option.name()))
           .find((option) => plan.getOptionValueSource(option.attributeName()) === 'cli');
         if (dependent && worldSize === undefined) plan.error(`option '${dependent.flags}' requires --world-size`);
       }),

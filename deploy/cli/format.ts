@@ -20,9 +20,10 @@ export function displayPath(path: string, cwd: string): string {
   return short.startsWith('..') ? path : short;
 }
 
-/** Formats the log tail that follows the report of a failed job. */
+/** Formats the log tail that follows the report of a failed job. A worker that logged its error has said it all. */
 export function logTail(source: string, lines: readonly string[]): string[] {
   if (lines.length === 0) return [];
+  if (lines.some((line) => line.startsWith('{"level":50,'))) return [`  see the log of ${source}`];
   return ['', `The last ${count(lines.length, 'line')} of ${source}:`, ...lines.map((line) => `  ${line}`)];
 }
 

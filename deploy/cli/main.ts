@@ -17,6 +17,7 @@ import {
   readManifests,
 } from './manifest.ts';
 import type { Terminal } from './output.ts';
+import type { Override } from './overrides.ts';
 import type { TrainRequest } from './train.ts';
 
 const interruptedStatus = 130;
@@ -26,6 +27,7 @@ const launcherGraceMs = 10_000;
 /** Loaded lazily: the Kubernetes client and TensorFlow.js take a second to load, and `hayate help` needs neither. */
 const lazyCommands = {
   train: async () => (await import('./train.ts')).train,
+  listRuns: async () => (await import('./runs.ts')).listRuns,
   submit: async () => (await import('./submit/submit.ts')).submit,
   up: async () => (await import('./up.ts')).up,
   plan: async () => (await import('./plan/plan.ts')).plan,
@@ -41,18 +43,22 @@ const lazyCommands = {
 async function execute(command: ParsedCommand, terminal: Terminal, signal: AbortSignal): Promise<number> {
   switch (command.kind) {
     case 'start': {
-      const read = readJobs([exampleManifest], terminal);
+      const read = readJobs({ files: [exampleManifest] }, terminal);
       return read === undefined ? 2 : trainLocally({ ...command, ...read, keep: false }, terminal, signal);
     }
     case 'init':
       return init(command.directory ?? '.', terminal);
     case 'run': {
-      const read = readJobs(command.files, terminal);
-      return read === undefined ? 2 : trainLocally({ ...command, ...read }, terminal, signal);
+      const read = readJobs(command, terminal);
+      return read === undefined
+        ? 2
+        : trainLocally({ ...command, ...read, args: process.argv.slice(2) }, terminal, signal);
     }
+    case 'runs':
+      return (await lazyCommands.listRuns())(command, terminal);
     case 'submit': {
       // A program may exist only in the workers' image.
-      const read = readJobs(command.files, terminal, () => true);
+      const read = readJobs(command, terminal, () => true);
       return read === undefined
         ? 2
         : (await lazyCommands.submit())({ ...command, ...read }, terminal, signal, process.env);
@@ -61,11 +67,11 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
       return (await lazyCommands.up())(command, terminal, signal, await gpusFor([]));
     case 'validate': {
       // A program may exist only in the worker image, so a missing module is not a manifest error.
-      const read = readJobs(command.files, terminal, () => true);
+      const read = readJobs(command, terminal, () => true);
       return read === undefined ? 2 : (await lazyCommands.validate())(read, terminal, signal);
     }
     case 'plan': {
-      const read = readJobs(command.files, terminal);
+      const read = readJobs(command, terminal);
       return read === undefined ? 2 : (await lazyCommands.plan())({ ...command, ...read }, terminal, signal);
     }
     case 'export':
@@ -99,8 +105,12 @@ async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
 }
 
 /** Reads all manifests. If any is invalid, prints all problems and returns undefined. */
-function readJobs(paths: readonly string[], terminal: Terminal, exists = existsSync): Manifests | undefined {
-  const { problems, ...read } = readManifests(paths.map(readFile), exists);
+function readJobs(
+  { files, set }: { files: readonly string[]; set?: Override[] },
+  terminal: Terminal,
+  exists = existsSync,
+): Manifests | undefined {
+  const { problems, ...read } = readManifests(files.map(readFile), exists, set);
   if (problems.length === 0) return read;
   for (const problem of problems) terminal.writeError(`${problemLine(problem)}\n`);
   terminal.writeError(`${count(problems.length, 'problem')}; nothing was started\n`);

@@ -7,6 +7,7 @@ import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { CommandError } from './command-error.ts';
+import { fieldOf, type Override, withOverride } from './overrides.ts';
 import { parseYaml } from './yaml.ts';
 
 /** An error in a manifest file. `line` and `column` are 1-based. */
@@ -49,10 +50,11 @@ export interface Manifests {
   configuration: Configuration[];
 }
 
-/** Reads all objects of YAML or JSON files, and collects every problem of every file. */
+/** Reads all objects of YAML or JSON files, overrides fields of each job, and collects every problem of every file. */
 export function readManifests(
   files: readonly ManifestFile[],
   exists: (path: string) => boolean,
+  overrides: readonly Override[] = [],
 ): Manifests & { problems: ManifestProblem[] } {
   const jobs: Manifest[] = [];
   const configuration: Configuration[] = [];
@@ -70,9 +72,13 @@ export function readManifests(
         continue;
       }
       if (document.value === null) continue;
-      const read = readObject(path, document.value, exists);
+      const isJob = (document.value as { kind?: unknown }).kind === resource.kind;
+      const read = readObject(path, isJob ? overrides.reduce(withOverride, document.value) : document.value, exists);
       const errors = 'problems' in read ? read.problems : duplicateProblems(read, jobs);
-      problems.push(...errors.map((problem) => ({ file: path, ...problem, ...document.positionOf(problem.field) })));
+      const isOverridden = (field: string) => overrides.some((each) => `${field}.`.startsWith(`${fieldOf(each)}.`));
+      const locate = (field: string) =>
+        isOverridden(field) ? { file: '--set' } : { file: path, ...document.positionOf(field) };
+      problems.push(...errors.map((problem) => ({ ...problem, ...locate(problem.field) })));
       if (errors.length > 0 || 'problems' in read) continue;
       if ('file' in read) jobs.push(read);
       else configuration.push(read);

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
-import { type FinalReport, finalReport } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, finalReport, terminationMessage } from '@hayate/crds/worker-config.ts';
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
 
@@ -13,6 +13,16 @@ export function readReports(directory: string, jobUid: string): FinalReport[] {
     if (report?.success) reports.push(withRealModelPath(report.data));
   }
   return reports.sort((a, b) => a.rank - b.rank);
+}
+
+/** The step of a job's last checkpoint, according to the termination messages of its rank 0. */
+export function readSavedStep(directory: string, jobUid: string): number | undefined {
+  const { pods } = runDirectory(directory);
+  const steps = filesOf(pods).flatMap((pod) => {
+    const { report } = terminationMessage.safeParse(jsonOf(join(pods, pod, 'termination-log'))).data ?? {};
+    return report?.job.uid === jobUid ? (report.checkpoint?.step ?? []) : [];
+  });
+  return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
 /** The run's volume is a symlink to a shared one, where the next job of this name replaces the model. */

@@ -19,7 +19,8 @@ import { type FollowedJob, followJobs } from './progress/follow.ts';
 import { lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
 import { exitStatus, type JobResult, nextSteps, resultOf } from './progress/report.ts';
 import { createRunDirectory, fileLog } from './run-directory.ts';
-import { readLogTail, readReports } from './run-results.ts';
+import { readLogTail, readReports, readSavedStep } from './run-results.ts';
+import { recordJobs } from './runs.ts';
 
 export interface TrainRequest {
   kind: 'start' | 'run';
@@ -31,9 +32,11 @@ export interface TrainRequest {
   json: boolean;
   /** Keep the cluster running after the jobs finish. */
   keep: boolean;
+  /** The arguments of `hayate run`, to print the command that resumes. */
+  args?: readonly string[];
 }
 
-/** Termination grace period of workers. It is shorter after Ctrl-C, because the user is waiting. */
+/** How long workers get to exit if they have nothing to save. */
 const graceMs = { finished: 3000, interrupted: 1500 };
 const tailLines = 12;
 
@@ -56,6 +59,7 @@ export async function train(
   const run = createRunDirectory(request.directory, request.kind, terminal.now(), terminal.pid);
   let cluster: Cluster | undefined;
   const results: JobResult[] = [];
+  let training: FollowedJob[] = [];
   for (const { name, object } of request.jobs) {
     for (const message of ignoredFieldsWarning(object.spec.workers.template, existsSync))
       output.notice(`${name}: ${message}`);
@@ -64,7 +68,8 @@ export async function train(
     const log = fileLog(join(run.path, 'cluster.log'));
     cluster = await startCluster({ directory: run.path, ...offered, log, signal });
     output.cluster(cluster);
-    await trainOn(cluster, request, output, terminal, signal, results);
+    const followed = await trainOn(cluster, request, output, terminal, signal, results);
+    training = followed.filter(({ state }) => state.phase === 'Running' && (state.report?.step ?? 0) > 0);
     if (request.keep && !signal.aborted) {
       output.notice(`the cluster stays up until Ctrl-C: export KUBECONFIG=${cluster.kubeconfigPath}`);
       if (!signal.aborted) await once(signal, 'abort');
@@ -73,8 +78,11 @@ export async function train(
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     const interrupted = signal.aborted && !request.keep;
-    if (interrupted) output.notice('stopping the workers …');
-    await cluster?.close(interrupted ? graceMs.interrupted : graceMs.finished);
+    const isSaving = interrupted && request.kind === 'run' && training.length > 0;
+    if (isSaving) output.notice('saving a checkpoint and stopping the workers; Ctrl-C again stops them at once …');
+    else if (interrupted) output.notice('stopping the workers …');
+    await cluster?.close(isSaving ? savingMs(training) : interrupted ? graceMs.interrupted : graceMs.finished);
+    if (isSaving) for (const line of resumeLines(request, run.path, training)) output.notice(line);
     run.release();
     const shown = displayPath(run.path, terminal.cwd);
     const last = interrupted
@@ -82,6 +90,28 @@ export async function train(
       : nextSteps(request.kind, shown, results);
     if (cluster !== undefined || interrupted) output.end(last, interrupted);
   }
+}
+
+/** Workers stop saving at the end of their pod's grace period. */
+function savingMs(training: readonly FollowedJob[]): number {
+  const seconds = training.map(({ job }) =>
+    Number(job.spec.workers.template?.spec?.['terminationGracePeriodSeconds'] ?? 30),
+  );
+  return 1000 * Math.max(...seconds);
+}
+
+/** What each interrupted job has saved, and how to go on from there. */
+function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: readonly FollowedJob[]): string[] {
+  const quoted = (arg: string) => (/^[\w./:=,@+-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
+  return training.flatMap(({ job: { metadata } }) => {
+    const step = readSavedStep(run, metadata.uid);
+    if (step === undefined) return [`${metadata.name}: stopped without a checkpoint`];
+    const setting = `checkpoint.resumeFrom=${metadata.name}`;
+    const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(quoted).join(' ');
+    // --set would apply to every job.
+    const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}`;
+    return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];
+  });
 }
 
 function requireOwnJobs(jobs: readonly Manifest[]): void {
@@ -101,20 +131,22 @@ async function trainOn(
   terminal: Terminal,
   signal: AbortSignal,
   results: JobResult[],
-): Promise<void> {
+): Promise<FollowedJob[]> {
+  const created: TrainingJob[] = [];
   const startedMs = terminal.now();
   const finish = (followed: FollowedJob) => {
     const ranks = readReports(cluster.directory, followed.job.metadata.uid);
     const result = resultOf(followed, (terminal.now() - startedMs) / 1000, ranks);
     results.push(result);
+    recordJobs(cluster.directory, created, results);
     output.finished(result, failureTail(result, cluster.directory));
   };
-  const created: TrainingJob[] = [];
   for (const object of configuration) {
     await apply(cluster, configurationResource(object.kind), object);
   }
   for (const { object } of jobs) created.push(await apply(cluster, resource, object));
-  await followJobs({
+  recordJobs(cluster.directory, created, results);
+  return await followJobs({
     client: cluster.client,
     jobs: created,
     signal,

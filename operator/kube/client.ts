@@ -171,6 +171,19 @@ export class KubeClient {
     return response.body.text();
   }
 
+  /** Yields the lines of a container's log until it exits. */
+  async *followLog(namespace: string, name: string, container: string, signal: AbortSignal): AsyncGenerator<string> {
+    const path = pathOf(podResource, namespace, name, 'log');
+    const { body } = await this.#send('GET', path, { query: { container, follow: 'true' }, signal, bodyTimeoutMs: 0 });
+    let rest = '';
+    for await (const chunk of body.setEncoding('utf8') as AsyncIterable<string>) {
+      const lines = (rest + chunk).split('\n');
+      rest = lines.pop()!;
+      yield* lines;
+    }
+    if (rest !== '') yield rest;
+  }
+
   /** Sends `GET path` to a port of a pod, through the API server's proxy. */
   async proxyGet(namespace: string, name: string, port: number, path: string, signal?: AbortSignal): Promise<unknown> {
     return this.#json('GET', `${pathOf(podResource, namespace, `${name}:${port}`, 'proxy')}${path}`, { signal });

@@ -25,6 +25,7 @@ import { trainingDigest } from './restore.ts';
 import type { Retained } from './retained.ts';
 import type { Saver } from './saver.ts';
 import { openShardGroup, type ShardGroup } from './shard-group.ts';
+import { withFiniteMetrics } from './telemetry/report.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpDeletedJobs, openSaver, type TrainResult, train } from './train.ts';
@@ -124,7 +125,7 @@ class Attempt {
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onWarning: (warning) => telemetry.recordWarning(warning),
       onValidationDecision: ({ stopReason, ...result }) => {
-        if (config.rank === 0) log.info(formatValidation(result));
+        if (config.rank === 0) log.info({ validation: withFiniteMetrics(result) }, formatValidation(result));
         else this.#tracker.decide(result.step, result.metrics);
         telemetry.validated(result);
         build.compute.sendValidationDecision({ isBest: result.isBest, stopReason });

@@ -6,7 +6,16 @@ import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import type { Change } from '@hayate/operator/kube/store.ts';
-import { initialState, isFinished, type JobEvent, type JobState, observeJob, observeReport } from './job-state.ts';
+import {
+  initialState,
+  isFinished,
+  type JobEvent,
+  type JobState,
+  observeJob,
+  observeLog,
+  observeReport,
+} from './job-state.ts';
+import { WorkerLog } from './worker-log.ts';
 
 /** A watched job. `gone` is true if it was deleted. */
 export interface FollowedJob {
@@ -44,13 +53,27 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     entry.state = seen.state;
     for (const event of seen.events) options.onEvent(event, seen.state);
   };
-  const pollRankZero = async (entry: FollowedJob) => {
-    const report = await options.readReport(
-      entry.job,
-      `${entry.job.metadata.name}-w0-a${podAttemptOf(entry.job.status ?? {}, 0)}`,
+  const logs = new Map<FollowedJob, WorkerLog>();
+  const draining: Promise<void>[] = [];
+  const followLog = (entry: FollowedJob) => {
+    const [pod, previous] = [rankZeroPod(entry.job), logs.get(entry)];
+    if (previous?.pod === pod || entry.state.attempt === 0) return;
+    if (previous !== undefined) draining.push(previous.close(options.signal));
+    logs.set(
+      entry,
+      new WorkerLog(options.client, entry.job, pod, (line) => take(entry, observeLog(entry.state, line))),
     );
-    if (report !== undefined && !hasEnded(entry))
-      take(entry, observeReport(entry.state, entry.job.metadata.uid, report, options.now()));
+  };
+  const pollRankZero = async (entry: FollowedJob) => {
+    const report = await options.readReport(entry.job, rankZeroPod(entry.job));
+    if (report === undefined || hasEnded(entry)) return;
+    // The log has every validation, and a report would overtake some of them.
+    const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
+    take(entry, observeReport(entry.state, entry.job.metadata.uid, shown, options.now()));
+  };
+  const end = async (entry: FollowedJob) => {
+    await logs.get(entry)?.close(options.signal);
+    options.onEnd(entry);
   };
   const onChange = (change: Change<TrainingJob>) => {
     const entry = followed.find(({ job }) => job.metadata.uid === change.object.metadata.uid);
@@ -58,7 +81,8 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     entry.job = change.object;
     entry.gone = change.kind === 'delete';
     take(entry, observeJob(entry.state, change.object));
-    if (hasEnded(entry)) options.onEnd(entry);
+    followLog(entry);
+    if (hasEnded(entry)) draining.push(end(entry));
     if (followed.every(hasEnded)) changed.abort();
   };
   // One watch for each namespace: the user may not be allowed to list jobs in others.
@@ -74,8 +98,12 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     return followed;
   } finally {
     await Promise.all(reflectors.map((reflector) => reflector.close()));
+    await Promise.all(draining);
+    await Promise.all([...logs.values()].map((log) => log.close(options.signal)));
   }
 }
+
+const rankZeroPod = ({ metadata, status }: TrainingJob) => `${metadata.name}-w0-a${podAttemptOf(status ?? {}, 0)}`;
 
 function watchJobs(
   { client, random }: FollowOptions,

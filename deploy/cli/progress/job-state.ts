@@ -1,6 +1,7 @@
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
-import type { Network, ReportedValidation, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { LogLine } from './worker-log.ts';
 
 /** The observed state of a running job. */
 export interface JobState {
@@ -43,9 +44,10 @@ export type JobEvent =
   | ({ event: 'network'; job: string } & Network)
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
+  | { event: 'output'; job: string; text: string }
   | { event: 'data'; job: string; messages: readonly string[] }
   | { event: 'initialWeights'; job: string; messages: readonly string[] }
-  | ({ event: 'validation'; job: string; isBest: boolean } & ReportedValidation)
+  | ({ event: 'validation'; job: string } & LoggedValidation)
   | {
       event: 'progress';
       job: string;
@@ -128,6 +130,19 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   return { state, events };
 }
 
+/** Updates the state from a line of rank 0's log. */
+export function observeLog(state: JobState, line: LogLine): Observation {
+  if (line.kind === 'validation') return observeValidation(state, line.validation);
+  return { state, events: line.kind === 'output' ? [{ event: 'output', job: state.name, text: line.text }] : [] };
+}
+
+/** After a restart, rank 0 may report an older validation again. */
+function observeValidation(state: JobState, validation: LoggedValidation): Observation {
+  if (validation.step <= (state.validatedStep ?? -1)) return { state, events: [] };
+  const events = [{ event: 'validation', job: state.name, ...validation } as const];
+  return { state: { ...state, validatedStep: validation.step }, events };
+}
+
 /** Updates the state from a report of rank 0. Reports of another attempt or job are ignored. */
 export function observeReport(before: JobState, jobUid: string, report: WorkerReport, nowMs: number): Observation {
   const stale = report.job.uid !== jobUid || report.job.attempt !== before.attempt;
@@ -159,12 +174,9 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     events.push({ event: 'progress', job: state.name, step, totalSteps, ...known });
   }
   const { validation, best } = report;
-  // After a restart, rank 0 may report an older validation again.
-  if (validation !== undefined && validation.step > (before.validatedStep ?? -1)) {
-    state.validatedStep = validation.step;
-    events.push({ event: 'validation', job: state.name, isBest: best?.step === validation.step, ...validation });
-  }
-  return { state, events };
+  if (validation === undefined) return { state, events };
+  const validated = observeValidation(state, { ...validation, isBest: best?.step === validation.step });
+  return { state: validated.state, events: [...events, ...validated.events] };
 }
 
 const warningTypes = new Set<string>(Object.values(warningConditions));

@@ -38,9 +38,10 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
   const { state, seconds, ranks } = result;
   const first = ranks[0];
   if (state.phase !== 'Succeeded') {
-    return [
-      `${state.name} failed after ${formatSeconds(seconds)}${result.message === '' ? '' : `: ${result.message}`}`,
-    ];
+    // The worker's own message has been printed with its failure.
+    const printed = lastRootCause(state.failures)?.message ?? '';
+    const message = printed === '' ? result.message : result.message.replace(`: ${printed}`, '');
+    return [`${state.name} failed after ${formatSeconds(seconds)}${message === '' ? '' : `: ${message}`}`];
   }
   if (first === undefined) {
     return [`${state.name} finished in ${formatSeconds(seconds)}; its workers left no report`];

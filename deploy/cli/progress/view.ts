@@ -99,7 +99,9 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'phase':
       return phaseLines(event, state);
     case 'failure':
-      return failureLines(event);
+      return isRepeated(event, state) ? [] : failureLines(event);
+    case 'output':
+      return [event.text];
     case 'data':
       return event.messages.map((message) => `${event.job}: ${message}`);
     case 'initialWeights':
@@ -117,6 +119,12 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'progress':
       return [];
   }
+}
+
+/** Ranks run the same program, so several often fail in the same way. */
+function isRepeated(failure: Extract<JobEvent, { event: 'failure' }>, { failures }: JobState): boolean {
+  const first = failures.find(({ attempt, message }) => attempt === failure.attempt && message === failure.message);
+  return failure.message !== '' && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);
 }
 
 /** Describes NCCL's network: `NCCL uses IB between 8 nodes, bus bandwidth 303 GB/s`. */

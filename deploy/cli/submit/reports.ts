@@ -1,5 +1,4 @@
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
-import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Progress, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
@@ -12,6 +11,7 @@ import {
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
+import { workerContainer } from '../progress/worker-log.ts';
 
 /** A worker logs its report last, but its libraries may still log a few lines after it. */
 const linesWithReport = 20;
@@ -98,8 +98,7 @@ export async function readPodLogTail(
   pod: string,
   lines: number,
 ): Promise<string[]> {
-  const container = job.spec.workers.template?.spec?.containers?.[0]?.name ?? defaultWorkerName;
-  const text = await client.podLog(job.metadata.namespace, pod, container, lines).catch(() => '');
+  const text = await client.podLog(job.metadata.namespace, pod, workerContainer(job), lines).catch(() => '');
   return text.split('\n').filter((line) => line !== '');
 }
 

@@ -297,13 +297,17 @@ export function finalReport(
   };
 }
 
+/** JSON has no NaN. */
+export function withFiniteMetrics<T extends Pick<ValidationResult, 'metrics'>>(result: T): T {
+  return {
+    ...result,
+    metrics: Object.fromEntries(Object.entries(result.metrics).filter(([, value]) => isFinite(value))),
+  };
+}
+
 function validationsOf({ validations, stoppedEarly }: Run): Pick<WorkerReport, 'validation' | 'best' | 'stoppedEarly'> {
   const [newest, best] = [validations.at(-1), validations.findLast(({ isBest }) => isBest)];
-  // JSON has no NaN.
-  const serialize = ({ step, metrics }: ValidationResult) => ({
-    step,
-    metrics: Object.fromEntries(Object.entries(metrics).filter(([, value]) => isFinite(value))),
-  });
+  const serialize = ({ step, metrics }: ValidationResult) => withFiniteMetrics({ step, metrics });
   return {
     ...(newest && { validation: serialize(newest) }),
     ...(best && { best: serialize(best) }),

@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict';
+import { readManifests } from './manifest.ts';
+import { parseOverride, withOverride } from './overrides.ts';
+
+const applied = (object: object, ...texts: string[]) =>
+  texts.map((text) => parseOverride(text)!).reduce<unknown>(withOverride, object);
+
+describe('--set', () => {
+  it('sets YAML values within spec, and creates the objects on their path', () => {
+    assert.deepEqual(applied({ spec: { a: 1 } }, 'b.c=1e-3', 'spec.d=[x, true]', 'e=x=y', 'f=', 'metadata.name=n'), {
+      spec: { a: 1, b: { c: 0.001 }, d: ['x', true], e: 'x=y', f: '' },
+      metadata: { name: 'n' },
+    });
+  });
+
+  it('selects elements and keys with dots, and removes a field with null', () => {
+    const job = { spec: { list: [{ a: 1 }, 2, 3], steps: 5 } };
+    assert.deepEqual(applied(job, 'list[0].nvidia\\.com/gpu=1', 'list[1]=null', 'steps=null'), {
+      spec: { list: [{ a: 1, 'nvidia.com/gpu': 1 }, 3] },
+    });
+    assert.equal(job.spec.steps, 5);
+  });
+
+  it('refuses what is not a path and a value', () => {
+    for (const text of ['steps', '=1', 'a..b=1', 'a[x]=1', 'a={', '__proto__.a=1'])
+      assert.equal(parseOverride(text), undefined, text);
+  });
+
+  it('is validated like the manifest, and blamed for its own mistakes', () => {
+    const spec = {
+      workers: { replicas: 1 },
+      training: { program: { builtin: 'mnist' }, globalBatchSize: 2, steps: 1 },
+    };
+    const text = JSON.stringify({
+      apiVersion: 'hayate.dev/v1alpha1',
+      kind: 'TrainingJob',
+      metadata: { name: 'a' },
+      spec,
+    });
+    const { problems } = readManifests([{ path: 'job.yaml', text }], () => true, [parseOverride('training.stpes=2')!]);
+    assert.deepEqual(
+      problems.map(({ file, field }) => [file, field]),
+      [['--set', 'spec.training.stpes']],
+    );
+  });
+});

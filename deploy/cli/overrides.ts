@@ -1,0 +1,45 @@
+import { parse } from 'yaml';
+
+/** A `--set path=value`. `path` starts at the root of the manifest. */
+export interface Override {
+  path: readonly (string | number)[];
+  value: unknown;
+}
+
+/**
+ * Parses `training.steps=100`. As in Helm, the value is YAML, `null` removes a field, `[0]` selects an element, and
+ * `\.` is a dot within a key. A path is within `spec`, unless it starts with `spec` or `metadata`.
+ * @returns undefined if the text is invalid
+ */
+export function parseOverride(text: string): Override | undefined {
+  const [, field, source = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
+  const parts = field?.split(/(?<!\\)\./).map((part) => /^([^[\]]+)((?:\[\d+\])*)$/.exec(part));
+  if (parts === undefined || parts.includes(null)) return undefined;
+  const path = parts.flatMap((part) => [
+    part![1]!.replaceAll('\\.', '.'),
+    ...(part![2]!.match(/\d+/g) ?? []).map(Number),
+  ]);
+  if (path.includes('__proto__')) return undefined;
+  try {
+    const value: unknown = source === '' ? '' : parse(source, { logLevel: 'error' });
+    return { path: path[0] === 'spec' || path[0] === 'metadata' ? path : ['spec', ...path], value };
+  } catch {
+    return undefined;
+  }
+}
+
+export function fieldOf({ path }: Override): string {
+  return path.map((key, at) => (typeof key === 'number' ? `[${key}]` : at === 0 ? key : `.${key}`)).join('');
+}
+
+/** Returns a copy with the value set, and creates the objects on its path. */
+export function withOverride(object: unknown, { path: [key, ...path], value }: Override): unknown {
+  if (key === undefined) return value;
+  const isRemoved = path.length === 0 && value === null;
+  if (typeof key === 'number') {
+    const list: unknown[] = Array.isArray(object) ? object : [];
+    return list.toSpliced(key, 1, ...(isRemoved ? [] : [withOverride(list[key], { path, value })]));
+  }
+  const { [key]: old, ...others } = (typeof object === 'object' ? { ...object } : {}) as Record<string, unknown>;
+  return isRemoved ? others : { ...others, [key]: withOverride(old, { path, value }) };
+}

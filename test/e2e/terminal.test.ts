@@ -1,0 +1,81 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+
+const hayate = join(import.meta.dirname, '../../deploy/cli/hayate.js');
+
+describe('what a run tells its user @e2e', function () {
+  this.timeout(240_000);
+  let cwd: string;
+
+  /** Sends SIGINT once the output matches `interruptAt`. */
+  async function run(args: readonly string[], interruptAt?: RegExp) {
+    const env = { ...process.env, HAYATE_ENGINE: 'wasm' };
+    const child = spawn(process.execPath, [hayate, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] });
+    let out = '';
+    child.stdout.on('data', (chunk: Buffer) => {
+      out += String(chunk);
+      if (!child.killed && interruptAt?.test(out)) child.kill('SIGINT');
+    });
+    const [status] = (await once(child, 'close')) as [number];
+    return { status, out };
+  }
+
+  function edit(from: string, to: string): void {
+    const text = readFileSync(join(cwd, 'program.ts'), 'utf8');
+    assert.ok(text.includes(from));
+    writeFileSync(join(cwd, 'program.ts'), text.replace(from, to));
+  }
+
+  beforeEach(async () => {
+    cwd = mkdtempSync(join(tmpdir(), 'hayate-terminal-'));
+    await run(['init']);
+  });
+  afterEach(() => rmSync(cwd, { recursive: true }));
+
+  it("is the program's output and every validation, however fast the job is", async () => {
+    edit("metrics: ['accuracy']", "metrics: ['accuracy'], everySteps: 1");
+    edit('startSample }) {', "startSample }) { console.log('loading for rank', rank);");
+    const settings = ['--set', 'training.steps=40', '--set', 'training.parameters.learningRate=0.02'];
+    const { status, out } = await run(['run', 'job.yaml', '--json', ...settings]);
+    assert.equal(status, 0, out);
+    const events = out
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line));
+    const of = (kind: string) => events.filter(({ event }) => event === kind);
+    assert.deepEqual(
+      of('validation').map(({ step }) => step),
+      Array.from({ length: 40 }, (_, at) => at + 1),
+    );
+    assert.deepEqual(new Set(of('output').map(({ text }) => text)), new Set(['loading for rank 0']));
+    assert.match(
+      (await run(['runs'])).out,
+      /: Succeeded, 40 steps, .*\n.*learningRate=0.02 .*\n {2}validation {2}loss .*accuracy/,
+    );
+  });
+
+  it('is a failure of the program, once', async () => {
+    edit('model: (tf)', 'model: (typo)');
+    const { status, out } = await run(['run', 'job.yaml']);
+    assert.equal(status, 1);
+    assert.equal(out.split('tf is not defined').length, 2, out);
+  });
+
+  it('is the command that resumes after Ctrl-C', async () => {
+    const interrupted = await run(['run', 'job.yaml', '--set', 'training.steps=10000000'], /step [1-9]\d*\//);
+    assert.equal(interrupted.status, 130);
+    const [, step, command] = /saved a checkpoint at step (\d+).*\n {2}npx hayate (.*)/.exec(interrupted.out) ?? [];
+    assert.ok(command, interrupted.out);
+    const resumed = await run([...command.split(' '), '--set', `training.steps=${Number(step) + 3}`, '--json']);
+    assert.equal(resumed.status, 0, resumed.out);
+    const [, directory] = /"directory":"(.*?)"/.exec(resumed.out)!;
+    const [job] = JSON.parse(readFileSync(join(directory!, 'jobs.json'), 'utf8'));
+    const report = JSON.parse(readFileSync(join(directory!, 'work/default', job.job, 'reports/0.json'), 'utf8'));
+    assert.equal(report.trained.steps, 3);
+    assert.match((await run(['runs'])).out, /: Interrupted\n[^]*: Succeeded/);
+  });
+});
