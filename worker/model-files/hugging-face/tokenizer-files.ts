@@ -72,7 +72,8 @@ function endOfTurn(tokenizer: Tokenizer, chatTemplate: string): number[] {
   const content = '\ufdd0';
   const messages = ['user', 'assistant'].map((role) => ({ role, content }));
   try {
-    const after = new ChatTemplate(chatTemplate, tokenizer.specialTokens).render(messages).split(content).at(-1);
+    const text = new ChatTemplate(chatTemplate, tokenizer.specialTokens).render(messages);
+    const after = text.slice(text.lastIndexOf(content) + content.length);
     const first = tokenizer.encode(after.trimStart(), { addSpecialTokens: false }).slice(0, 1);
     return first.filter((id) => sourceOf(tokenizer)!.specials.has(id));
   } catch {
