@@ -17,7 +17,7 @@ import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
-import { peakBytes } from './budget/peak.ts';
+import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
 import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
@@ -158,12 +158,13 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
 export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
   const layout = stateLayout(planned);
   const largestBytes = allTensors(planned.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
+  const allReducedBytes = gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0);
   return hostMemoryBytes({
     device: planned.device,
     peakBytes: peakBytes(planned),
     stateBytes: totalBytes(allTensors(layout)),
     gradientBytes:
-      worldSize === 1 ? 0 : gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0),
+      worldSize === 1 ? 0 : planned.sharding.kind === 'None' ? allReducedBytes : communicationBytes(planned.graph),
     snapshotBytes: worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors),
     exportBytes: hasShardedWeights(layout) ? largestBytes : 0,
     readAheadBytes: readAheadBytes(planned),

@@ -1,6 +1,6 @@
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { takeShards } from '../checkpoint/state-buffer.ts';
-import { peakBytes } from '../compile/budget/peak.ts';
+import { communicationBytes, peakBytes } from '../compile/budget/peak.ts';
 import { stateLayout } from '../compile/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
@@ -60,7 +60,8 @@ export class Trainer {
     const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed, batchSize } = training.request;
-    engine.compiler?.reserve(peakBytes(training));
+    // A GPU allocates the buffers of its collectives outside this pool, so they must still fit next to it.
+    engine.compiler?.reserve(peakBytes(training) - communicationBytes(graph) - training.receiveBytes);
     const held = takeShards(state, stateLayout(training, { rank }));
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
     const ledger = openLedger(engine, graph, weights);

@@ -92,7 +92,8 @@ export function bucketLabel(timeline: Timeline, bucket: number): string {
   const { buckets, layers } = timeline;
   const { layer: first, phase } = buckets[bucket]!;
   if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
-  const next = buckets.find((other) => other.layer > first && other.phase === phase)?.layer ?? layers.length + 1;
+  const later = buckets.slice(bucket).find((other) => other.layer > first && other.phase === phase);
+  const next = later?.layer ?? layers.length + 1;
   const nameOf = (layer: number) => layers[layer - 1]?.name || `layer ${layer}`;
   const names = next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;
   return phase === undefined ? names : `${phase} of ${names}`;

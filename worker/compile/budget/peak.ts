@@ -1,3 +1,4 @@
+import type { Graph } from '../../graph/graph.ts';
 import type { Plan } from '../../memory/plan.ts';
 
 interface Footprint {
@@ -18,6 +19,13 @@ export function plannedPeakBytes({ plan, validation }: Omit<Footprint, 'device' 
  */
 function allocatorMargin(plannedBytes: number): number {
   return Math.ceil(Math.max(0.05 * plannedBytes, Math.min(plannedBytes, 128 * 2 ** 20)));
+}
+
+/** Of the buffers on which collectives run. Those of one region share their memory. */
+export function communicationBytes({ residents = [], values }: Graph): number {
+  const buffers = residents.flatMap((resident) => (resident.kind === 'gradients' ? [resident] : []));
+  const regions = Map.groupBy(buffers, (buffer) => buffer.region ?? buffer).values();
+  return regions.reduce((sum, region) => sum + Math.max(...region.map(({ value }) => values[value]!.bytes)), 0);
 }
 
 /** The predicted peak, which the budget limits: exact on a CPU, and a bound for the allocator's peak on a GPU. */

@@ -25,12 +25,18 @@ export interface OutlineOptions {
   shardedWeights?: ReadonlySet<string> | undefined;
 }
 
-/** The budget search outlines one graph many times. */
-const rewritten = new WeakMap<Graph, Graph>();
+const analyses = new WeakMap<Graph, Map<string, unknown>>();
+
+/** The budget search outlines one graph many times. `key` must name the analysis and all its options. */
+function once<T>(graph: Graph, key: string, analyse: () => T): T {
+  const known = analyses.get(graph) ?? new Map<string, unknown>();
+  analyses.set(graph, known);
+  if (!known.has(key)) known.set(key, analyse());
+  return known.get(key) as T;
+}
 
 function rewrite(captured: Graph): Graph {
-  if (!rewritten.has(captured)) rewritten.set(captured, splitBatchNorm(batchMatMuls(fuseReluLimit(captured))));
-  return rewritten.get(captured) as Graph;
+  return once(captured, 'rewrite', () => splitBatchNorm(batchMatMuls(fuseReluLimit(captured))));
 }
 
 export function defaultForwardSegments(captured: Graph, reducesOnCpu: boolean): number {
@@ -56,17 +62,17 @@ export class Outliner {
     const { precision, recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
     const graph = rewrite(captured);
     this.source = graph;
-    const parts = partition(this.source, forwardSegments);
+    const parts = once(graph, `partition ${forwardSegments}`, () => partition(graph, forwardSegments));
     this.middle = parts.middle;
     this.#segmentOf = parts.segmentOf;
     const weights = [...graph.variables, ...graph.constants.map(({ weight = '', value }) => ({ name: weight, value }))];
     this.sharded = new Map(weights.flatMap(({ name, value }) => (shardedWeights?.has(name) ? [[name, value]] : [])));
-    const types = assignElementTypes(graph, precision, this.sharded.values());
-    const costs = compiledCosts(graph, types, precision);
-    const inlined = recomputedNodes(graph, recycling);
-    const selected = selectRecomputed(
-      { graph, partition: parts, costs, inlined, pinned: comparedValues(graph) },
-      recomputation,
+    const typing = `${precision} ${[...this.sharded.values()].join()}`;
+    const types = once(graph, `types ${typing}`, () => assignElementTypes(graph, precision, this.sharded.values()));
+    const costs = once(graph, `costs ${typing}`, () => compiledCosts(graph, types, precision));
+    const inlined = once(graph, `inlined ${recycling}`, () => recomputedNodes(graph, recycling));
+    const selected = once(graph, `selected ${typing} ${recycling} ${forwardSegments} ${recomputation}`, () =>
+      selectRecomputed({ graph, partition: parts, costs, inlined, pinned: comparedValues(graph) }, recomputation),
     );
     this.#recomputed = inlined.union(selected);
     this.step = new StepValues(graph, types, this.#recomputed);

@@ -1,4 +1,4 @@
-import { getKernel, type NamedAttrMap, type TensorInfo } from '@tensorflow/tfjs-core';
+import { backend_util, getKernel, type NamedAttrMap, slice_util, type TensorInfo, util } from '@tensorflow/tfjs-core';
 import { EngineError } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import type { Device, KernelInputs } from './device.ts';
@@ -40,6 +40,21 @@ export function runKernel(
   return kernel === undefined ? callStock(device, name, inputs, attrs) : kernel(context, inputs, attrs);
 }
 
+/** The output of a kernel that would loop over all rows in JavaScript, even in a dry run. */
+function copyOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
+  if (name === 'Slice') {
+    const x = inputs['x'] as TensorInfo;
+    const [, shape] = slice_util.parseSliceParams(x as never, attrs['begin'] as number[], attrs['size'] as number[]);
+    return { shape: shape!, dtype: x.dtype };
+  }
+  const tensors = name === 'Concat' ? (inputs['tensors'] as TensorInfo[]) : [];
+  if (tensors.length < 2 || tensors.some(({ shape }) => shape.includes(0))) return undefined;
+  const shapes = tensors.map(({ shape }) => shape);
+  const [axis] = util.parseAxisParam(attrs['axis'] as number, shapes[0]!);
+  backend_util.assertParamsConsistent(shapes, axis!);
+  return { shape: backend_util.computeOutShape(shapes, axis!), dtype: tensors[0]!.dtype };
+}
+
 function callStock(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo | TensorInfo[] {
   const unsupported = device.name === 'wasm' ? unsupportedKernels.get(name) : undefined;
   if (unsupported !== undefined) throw new EngineError('kernelMissing', unsupported);
@@ -47,6 +62,8 @@ function callStock(device: Device, name: string, inputs: KernelInputs, attrs: Ke
   if (stock === undefined) {
     throw new EngineError('kernelMissing', `the ${device.name} engine has no ${name}; write the model without it`);
   }
+  const copy = device.computes ? undefined : copyOf(name, inputs, attrs);
+  if (copy !== undefined) return device.allocate(copy.shape, copy.dtype);
   const call = (given: KernelInputs) => {
     const passed = (given['tensors'] ?? given) as never;
     return stock.kernelFunc({ inputs: passed, attrs: attrs as NamedAttrMap, backend: device.backend });
