@@ -180,6 +180,15 @@ describe('the results of ranks that share a GPU @gpu', function () {
     assert.ok(Math.abs(actual! / expected! - 1) < 1e-3, `${actual} sharded, ${expected} unsharded`);
   });
 
+  it('equal those of an unsharded run within rounding with Hybrid, and after resuming with Full', async () => {
+    const hybrid = { ...images, ...inOneWorker(2), sharding: 'Hybrid' as const, worldSize: 4, steps: 8 };
+    const [, baseline] = await completeBoth(hybrid, images);
+    const resumed = await complete(rig, { ...images, sharding: 'Full', attempt: 2 });
+    assert.match(outputs(resumed.workers), /from step 8 /);
+    const [actual, expected] = [resumed, baseline].map(({ reports }) => reports[0]?.loss);
+    assert.ok(Math.abs(actual! / expected! - 1) < 1e-3, `${actual} sharded, ${expected} unsharded`);
+  });
+
   it('normalize a masked loss by the global token count, as CPU ranks do', async () => {
     const job = { program: programNamed('padded'), worldSize: 2, globalBatchSize: 2, steps: 12 };
     const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });

@@ -39,6 +39,8 @@ export interface Bucket {
   shards?: number | undefined;
   /** Buckets of one region share their memory. Each must be awaited and read before the next is filled. */
   region?: number;
+  /** Set if a step runs the collective once per micro-batch: their number. */
+  repeats?: number;
 }
 
 export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {

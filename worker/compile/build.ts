@@ -176,7 +176,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
   const { request, captured: graph, optimizer } = training;
   return {
     kind: 'built',
-    buckets: request.singleRank ? [] : allBuckets(training),
+    buckets: request.singleRank ? [] : withRepeats(allBuckets(training), training.plan),
     awaitsAll: awaitsAll(training),
     sharding: training.sharding.kind,
     layout: stateLayout(training, request),
@@ -198,6 +198,14 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
       training.strategy.microBatches === 1 &&
       !training.skipVote && { work: estimateLayerCosts(graph, 1) }),
   };
+}
+
+function withRepeats(buckets: readonly Bucket[], { steady }: Plan): Bucket[] {
+  const submits = Map.groupBy(steady.events, (event) => event.kind === 'submit' && event.bucket);
+  return buckets.map((bucket) => {
+    const repeats = submits.get(bucket.id)?.length ?? 1;
+    return repeats > 1 ? { ...bucket, repeats } : bucket;
+  });
 }
 
 /** Whether no weight can be updated before all gradients are reduced. */

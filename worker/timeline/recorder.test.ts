@@ -58,9 +58,9 @@ describe('recorded steps', () => {
   });
 
   /** Every event takes a millisecond. */
-  function train(step: number, { isDrained = false } = {}): void {
+  function train(step: number, { isDrained = false, events = steady } = {}): void {
     const recorder = recordings.recorderOf(step);
-    for (const event of steady) recorder?.before(event);
+    for (const event of events) recorder?.before(event);
     recorder?.pause();
     recordings.ended(step, isDrained);
   }
@@ -90,6 +90,22 @@ describe('recorded steps', () => {
       [
         [3, 5, 1, 0],
         [1, 8, 1, 1],
+      ],
+    );
+  });
+
+  it('pair the all-gathers of the next forward pass with the reduce-scatters of a sharded step', () => {
+    const collective = (bucket: number): Event[] => [
+      { kind: 'submit', bucket },
+      { kind: 'await', bucket, isCurrent: true },
+    ];
+    const events = [...collective(0), run(0), run(3), ...collective(1)];
+    for (let step = 101; step <= 111; step++) train(step, { events });
+    assert.deepEqual(
+      recorded[0]!.buckets.map(({ readyMs, neededMs }) => [readyMs, neededMs]),
+      [
+        [4, 5],
+        [1, 2],
       ],
     );
   });

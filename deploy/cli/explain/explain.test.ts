@@ -92,6 +92,16 @@ describe('hayate explain and replay', () => {
     assert.match(text, /\n +\d\d\.\d ms {2}straggler rank\n/);
   });
 
+  it('report the measured waits of a sharded step, and refuse to replay it', async () => {
+    const phases = ['all-gather', 'reduce-scatter'] as const;
+    await write({ ...timeline, buckets: timeline.buckets.map((bucket, id) => ({ ...bucket, phase: phases[id]! })) });
+    await explain({ ...options, source: checkpoint }, terminal, {});
+    const text = written.join('');
+    assert.match(text, /took 60\.0 ms, 2\.00 times the lower bound/);
+    assert.match(text, /30\.0 ms {2}waiting for all-gathers and reduce-scatters\n[^]*reduce-scatter of dense1/);
+    await assert.rejects(replayStep({ ...options, source: checkpoint }, terminal, {}), /is sharded, and replay/);
+  });
+
   it("report a bucket's delays and its slowest rank", async () => {
     await explain({ ...options, source: checkpoint, bucket: 0 }, terminal, {});
     const text = written.join('');

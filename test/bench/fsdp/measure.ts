@@ -1,4 +1,7 @@
 import { execFile } from 'node:child_process';
+import { mkdtempDisposableSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { cudaFiles, xlaPaths } from '../../../worker/engine/install/xla/paths.ts';
@@ -69,14 +72,16 @@ async function measurePyTorch(
   const sides = allSides.filter((side) => side !== 'hayate').join();
   if (sides === '') return [];
   const [isGpu, communication] = [device === 'gpu', isStubbed ? 'stubbed' : 'real'];
-  const args = flags({ config: JSON.stringify(config), batch, steps, precision, sides, communication });
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'hayate-fsdp-'));
+  const store = join(directory.path, 'store');
+  const args = flags({ config: JSON.stringify(config), batch, steps, precision, sides, communication, store });
+  const socket = nodes.length > 1 ? 'eth0' : 'lo';
   const common = {
     ...env,
     // Both sides use the same NCCL.
     ...(isGpu && !isStubbed && { LD_PRELOAD: cudaFiles(xlaPaths(env, 'gpu').plugin, env).nccl }),
-    GLOO_SOCKET_IFNAME: nodes.length > 1 ? 'eth0' : 'lo',
-    MASTER_ADDR: nodes[0]!.host,
-    MASTER_PORT: '29500',
+    GLOO_SOCKET_IFNAME: socket,
+    NCCL_SOCKET_IFNAME: socket,
     WORLD_SIZE: String(worldSize),
   };
   const abort = new AbortController();

@@ -1,7 +1,7 @@
-"""One rank of Llama under PyTorch's FSDP2, for `npm run bench -- fsdp`. It takes torchrun's variables.
+"""One rank of Llama under PyTorch's FSDP2, for `npm run bench -- fsdp`. It needs RANK and WORLD_SIZE.
 
-It follows torchtitan: every block is compiled and sharded, as is the loss, weights are gathered in the compute precision,
-and gradients are reduced in float32. Rank 0 prints one line of JSON for each setting of activation checkpointing.
+It follows torchtitan: every block is compiled and sharded, the loss is compiled, weights are gathered in the compute
+precision, and gradients are reduced in float32. Rank 0 prints one line of JSON for each side.
 """
 
 import argparse
@@ -125,14 +125,17 @@ def main():
     parser.add_argument("--device", choices=["cuda", "cpu"], required=True)
     parser.add_argument("--sides", required=True, help="some of pytorch,checkpointing")
     parser.add_argument("--communication", choices=["real", "stubbed"], required=True)
+    parser.add_argument("--store", required=True, help="a new file, through which the ranks find each other")
     options = parser.parse_args()
+    rank, world_size = int(os.environ["RANK"]), int(os.environ["WORLD_SIZE"])
     device = torch.device(options.device)
     if options.communication == "stubbed":
         from torch.testing._internal.distributed.fake_pg import FakeStore
 
-        dist.init_process_group("fake", store=FakeStore(), rank=0, world_size=int(os.environ["WORLD_SIZE"]))
+        dist.init_process_group("fake", store=FakeStore(), rank=rank, world_size=world_size)
     else:
-        dist.init_process_group("nccl" if options.device == "cuda" else "gloo")
+        backend = "nccl" if options.device == "cuda" else "gloo"
+        dist.init_process_group(backend, f"file://{options.store}", rank=rank, world_size=world_size)
     if options.device == "cuda":
         torch.cuda.set_device(0)
     for side in options.sides.split(","):

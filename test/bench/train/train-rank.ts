@@ -99,7 +99,8 @@ async function train(command: Command<'train'>, channels: Channels): Promise<Fro
     exposedSeconds: done.map(({ step }) => step.exposedSeconds),
     endedMs: done.map(({ endedMs }) => endedMs),
     loss,
-    weightsDigest: await digestWeights(state),
+    // Shards have no replica to compare with.
+    weightsDigest: await digestWeights({ ...state, tensors: state.tensors.filter(({ shard }) => shard === undefined) }),
     measuredPeakBytes,
     allocatorPeakBytes: done.at(-1)?.step.deviceMemory?.peak ?? null,
     processPeakBytes: 1024 * process.resourceUsage().maxRSS,

@@ -8,7 +8,8 @@ export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: 
   const bytes: Partial<Record<Collective, number>> = {};
   if (plan === undefined) return bytes;
   for (const bucket of plan.buckets)
-    bytes[bucket.collective] = (bytes[bucket.collective] ?? 0) + steps * bytesPerStep(bucket, plan, rank);
+    bytes[bucket.collective] =
+      (bytes[bucket.collective] ?? 0) + steps * (bucket.repeats ?? 1) * bytesPerStep(bucket, plan, rank);
   return bytes;
 }
 

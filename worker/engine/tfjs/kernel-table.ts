@@ -1,6 +1,7 @@
 import { backend_util, getKernel, type NamedAttrMap, slice_util, type TensorInfo, util } from '@tensorflow/tfjs-core';
 import { EngineError } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
+import type { DType } from '../tensor.ts';
 import type { Device, KernelInputs } from './device.ts';
 import { fusedKernels } from './fused-kernels/table.ts';
 import type { Kernel } from './kernel.ts';
@@ -63,7 +64,7 @@ function callStock(device: Device, name: string, inputs: KernelInputs, attrs: Ke
     throw new EngineError('kernelMissing', `the ${device.name} engine has no ${name}; write the model without it`);
   }
   const copy = device.computes ? undefined : copyOf(name, inputs, attrs);
-  if (copy !== undefined) return device.allocate(copy.shape, copy.dtype);
+  if (copy !== undefined) return device.allocate(copy.shape, copy.dtype as DType);
   const call = (given: KernelInputs) => {
     const passed = (given['tensors'] ?? given) as never;
     return stock.kernelFunc({ inputs: passed, attrs: attrs as NamedAttrMap, backend: device.backend });
