@@ -29,6 +29,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const { caches, reports, api, clock, settings } = parts;
   const delays = new Delays(clock);
   const issuer = new CredentialsIssuer(api);
+  const inTurn = takingTurns();
   return async (key, signal) => {
     const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key));
     if (observed === undefined) {
@@ -40,11 +41,31 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const { plan, failure } = await issueCredentials(issuer, key, observed, planJob(observed, settings));
     reports.follow(key, plan.reportSource);
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
-    const rejection = failure ?? (await execute(plan.actions, observed.identity.namespace, api, signal, shouldSkip));
+    const { namespace } = observed.identity;
+    const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
+    // Jobs that retry at the same time would split the freed quota, and all have to yield again.
+    const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
+    const rejection = failure ?? (await (retriesQuota ? inTurn(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.
     await recordEvents(parts, key, observed, events);
     return { requeueAfterMs, failure: rejection };
+  };
+}
+
+const createsPod = ({ kind }: Action) => kind === 'createPod';
+
+/** Returns a function that runs the tasks of each key one after another. */
+function takingTurns() {
+  const lasts = new Map<string, Promise<unknown>>();
+  return async <T>(key: string, task: () => Promise<T>): Promise<T> => {
+    const result = (lasts.get(key) ?? Promise.resolve()).then(task, task);
+    lasts.set(key, result);
+    try {
+      return await result;
+    } finally {
+      if (lasts.get(key) === result) lasts.delete(key);
+    }
   };
 }
 
