@@ -55,8 +55,8 @@ const source = new Argument(
 const set = new Option(
   '--set <path=value>',
   'override a field of each job, such as training.steps=100; the value is YAML, and null removes the field',
-).argParser((text, earlier: Override[] = []) => [
-  ...earlier,
+).argParser((text, earlier: Override[] | undefined) => [
+  ...(earlier ?? []),
   parseOverride(text) ?? invalid('a field and its value, such as training.parameters.learningRate=0.01'),
 ]);
 const json = (per: string) => new Option('--json', `print one JSON object per ${per}`).default(false);

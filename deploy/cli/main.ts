@@ -106,7 +106,7 @@ async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
 
 /** Reads all manifests. If any is invalid, prints all problems and returns undefined. */
 function readJobs(
-  { files, set }: { files: readonly string[]; set?: Override[] },
+  { files, set }: { files: readonly string[]; set?: Override[] | undefined },
   terminal: Terminal,
   exists = existsSync,
 ): Manifests | undefined {

@@ -29,7 +29,7 @@ interface Result {
 export function recordJobs(run: string, jobs: readonly TrainingJob[], results: readonly JobResult[]): void {
   const records = jobs.map(({ metadata, spec: { training } }): JobRecord => {
     const ended = results.find(({ state }) => state.name === metadata.name && state.namespace === metadata.namespace);
-    const { parameters = {}, globalBatchSize } = training;
+    const { parameters, globalBatchSize } = training;
     const { steps = ended?.state.report?.step, loss, validation } = ended?.ranks[0] ?? {};
     const result = ended && {
       phase: ended.state.phase,

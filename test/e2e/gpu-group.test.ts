@@ -1,80 +1,28 @@
 import assert from 'node:assert/strict';
 import { env } from 'node:process';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { failureClass } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
-import { installProblem } from '../../worker/engine/install/installed.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
-import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
-import { configure, inNamespaces } from '../faults/namespaces.ts';
-import { engineEnvOf } from './engine-env.ts';
-import { type Completed, complete, exitsOf, outputs, programNamed } from './outcomes.ts';
+import {
+  bytesSent,
+  completeBoth,
+  connecting,
+  images,
+  inOneWorker,
+  isDryRun,
+  kills,
+  long,
+  onGpus,
+  otherRig,
+  restartMps,
+  rig,
+  shareOneGpu,
+  started,
+  unfinished,
+} from './gpu-rig.ts';
+import { complete, exitsOf, outputs, programNamed } from './outcomes.ts';
 import { isAlive, rankPids } from './rank-processes.ts';
-import { range, type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
-
-const engineEnv = engineEnvOf(env);
-
-/** Lets NCCL ranks share a GPU, and leaves capacity for the other ranks' kernels. */
-const shared = { NCCL_MULTI_RANK_GPU_ENABLE: '1', NCCL_MAX_CTAS: '8', HAYATE_GPU_MEMORY_LIMIT_MIB: '2048' };
-/** HAYATE_TEST_DEVICE=cpu is a dry run on XLA's CPU plugin, which all-reduces through the host. */
-const isDryRun = env['HAYATE_TEST_DEVICE'] === 'cpu';
-const onGpus = { device: isDryRun ? 'cpu' : 'gpu', env: { ...engineEnv, ...shared, HAYATE_ENGINE: 'xla' } } as const;
-/** Kills per world size, and steps per run. See CONTRIBUTING.md. */
-const kills = Number(env['KILLS'] ?? 1);
-const steps = Number(env['STEPS'] ?? 20);
-const images = { ...onGpus, program: programNamed('convolutional'), deterministic: true, steps, everySteps: 5 };
-const long: WorkerGroupOptions = { ...onGpus, steps: 100_000, parameters: { batchMs: 20 }, everySteps: 100_000 };
-const connecting = isDryRun ? /built the model/ : /connecting the GPUs/;
-
-let rig: WorkerRig;
-let otherRig: WorkerRig;
-let mps: Mps | undefined;
-
-/** New MPS clients can hang after a client was killed. */
-async function restartMps(): Promise<void> {
-  await mps?.stop();
-  mps = isDryRun ? undefined : await startMps(env);
-  Object.assign(onGpus.env, mps?.environment);
-}
-
-/** Adds the hooks of a suite whose ranks all share one GPU. */
-function shareOneGpu(suite: Mocha.Suite): void {
-  suite.timeout(180_000 * kills);
-  before(function () {
-    if (!isDryRun && env['HAYATE_TEST_DEVICE'] !== 'gpu') skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
-    const problem = installProblem(env, isDryRun ? 'cpu' : 'gpu');
-    if (problem !== undefined) skipTest(this, problem);
-  });
-  beforeEach(async () => {
-    [rig, otherRig] = [new WorkerRig(), new WorkerRig()];
-    await restartMps();
-  });
-  afterEach(async () => {
-    await Promise.all([rig.close(), otherRig.close()]);
-    await mps?.stop();
-    mps = undefined;
-  });
-}
-
-/** Runs two independent jobs. On a GPU they run concurrently, since startup takes most of their time. */
-async function completeBoth(first: WorkerGroupOptions, second: WorkerGroupOptions): Promise<[Completed, Completed]> {
-  const running = complete(rig, first);
-  if (isDryRun) await running;
-  return await Promise.all([running, complete(otherRig, second)]);
-}
-
-const started = (workers: readonly WorkerProcess[]) =>
-  Promise.all(workers.map((worker) => worker.waitForOutput(/from step \d+ to/)));
-/** One worker whose processes all use the same GPU. */
-const inOneWorker = (worldSize: number) => ({
-  worldSize,
-  processesPerWorker: worldSize,
-  env: { ...onGpus.env, CUDA_VISIBLE_DEVICES: range(worldSize).fill(0).join() },
-});
-/** Slows an attempt down and keeps it from finishing, so that it can be killed. The batches do not change. */
-const unfinished = { parameters: { batchMs: 20, fault: { rank: 0, step: steps - 1, kind: 'hang' } } };
-const bytesSent = ({ reports }: Completed) =>
-  reports.map(({ communication }) => Object.values(communication.bytesByCollective).reduce((sum, n) => sum + n, 0));
+import { range, type WorkerProcess } from './worker-group.ts';
 
 describe('the results of ranks that share a GPU @gpu', function () {
   shareOneGpu(this);
@@ -236,83 +184,6 @@ describe('the results of ranks that share a GPU @gpu', function () {
     assert.match(termination?.message ?? '', /memory/);
     assert.deepEqual(rig.checkpoints(), []);
   });
-});
-
-describe('2 × 2 ranks on emulated nodes @gpu', function () {
-  shareOneGpu(this);
-
-  it("train GPT-2 through NCCL's network like a single rank, and bitwise identically despite five kills", async function () {
-    this.timeout(600_000);
-    const tiny = { layers: 1, heads: 2, hiddenSize: 32, sequenceLength: 32, vocabularySize: 256 };
-    const single = () =>
-      ({
-        ...images,
-        program: { builtin: 'gpt2' },
-        parameters: isDryRun ? tiny : { sequenceLength: 256 },
-        precision: 'BFloat16',
-        worldSize: 1,
-        globalBatchSize: 16,
-        steps: isDryRun ? 200 : 80,
-        everySteps: 10,
-        startupSeconds: 300,
-        env: { ...onGpus.env, HAYATE_GPU_MEMORY_LIMIT_MIB: '8192' },
-      }) as const;
-    const job = () => {
-      const env = { ...single().env, CUDA_VISIBLE_DEVICES: '0,0' };
-      const envByWorker = ['a', 'b'].map((node) => ({
-        NCCL_HOSTID: node,
-        NCCL_SOCKET_IFNAME: 'lo',
-        NCCL_NET: 'Socket',
-      }));
-      return { ...single(), worldSize: 4, processesPerWorker: 2, env, envByWorker };
-    };
-    for (const attempt of [1, 2, 3, 4, 5]) {
-      const workers = rig.start({ ...job(), attempt });
-      await workers[0]!.waitForOutput(attempt === 1 ? /wrote .*step-/ : /from step [1-9]\d* to/);
-      // Some kills come before the launch order is planned, and some after.
-      await sleep(isDryRun ? 0 : 500 * attempt);
-      const victim = attempt % 4;
-      process.kill(rankPids(workers[victim >> 1]!)[victim % 2]!, 'SIGKILL');
-      const other = await workers[1 - (victim >> 1)]!.ended;
-      assert.deepEqual([other.code, other.termination?.blamedRank], [10, victim], outputs(workers));
-      await workers[victim >> 1]!.ended;
-      await restartMps();
-    }
-    const [resumed, baseline] = await completeBoth({ ...job(), attempt: 6 }, { ...job(), everySteps: 1000 });
-    assert.equal(resumed.digest, baseline.digest);
-    const { network } = baseline.reports[0]!.communication;
-    if (!isDryRun) assert.deepEqual([network?.name, network?.nodes], ['Socket', 2]);
-    const alone = await complete(otherRig, { ...single(), everySteps: 1000, jobUid: 'uid-2' });
-    const [actual, expected] = [baseline, alone].map(({ reports }) => reports[0]!.loss!) as [number, number];
-    console.log(`      loss ${actual} on 2 × 2 ranks, ${expected} on one; ${JSON.stringify(network)}`);
-    assert.ok(Math.abs(actual / expected - 1) < 0.01);
-  });
-
-  it(
-    'end the attempt and name a rank if their link is cut, and resume once it is back',
-    inNamespaces(async () => {
-      // Only NCCL uses this interface, as with a separate fabric. CPUs have only one network.
-      const address = 'address add 10.9.0.1/32 dev fabric';
-      configure('ip link add fabric up type veth peer name other', 'ip link set other up', `ip ${address}`);
-      const [cut, repair] = isDryRun
-        ? ['tc qdisc add dev lo root pfifo limit 0', 'tc qdisc del dev lo root']
-        : [`ip ${address.replace('add 1', 'del 1')}`, `ip ${address}`];
-      const envByWorker = ['a', 'b'].map((node) => ({ NCCL_HOSTID: node, NCCL_SOCKET_IFNAME: '=fabric' }));
-      const limits = { timeoutSeconds: 8, heartbeatTimeoutSeconds: 8 };
-      const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 4, envByWorker };
-      const workers = rig.start({ ...job, steps: long.steps!, parameters: long.parameters! });
-      await workers[0]!.waitForOutput(/wrote .*step-/);
-      configure(cut);
-      for (const { code, termination } of await Promise.all(workers.map(({ ended }) => ended))) {
-        assert.match(failureClass(code!), /peerLost|allReduceTimeout|networkFailed/, outputs(workers));
-        assert.match(termination?.message ?? '', /rank \d/);
-      }
-      configure(repair);
-      const saved = Number(/step-(\d+)/.exec(rig.checkpoints().at(-1)!)![1]);
-      const resumed = await complete(rig, { ...job, attempt: 2, steps: saved + 5 });
-      assert.match(resumed.workers[0]!.output, new RegExp(`from step ${saved} `));
-    }),
-  );
 });
 
 describe('after a fault, ranks that share a GPU @gpu', function () {

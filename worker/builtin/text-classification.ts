@@ -88,7 +88,8 @@ async function valuesInData(parameters: Parameters): Promise<string[]> {
     for (const file of await openFiles(location, textExtensions, {})) {
       for await (const { value: row } of readRows(file, { columns: [labelColumn], sampleBy: 'line', skip() {} })) {
         const value = (isRecord(row) ? row[labelColumn] : undefined) ?? '';
-        if (typeof value !== 'object' && value !== '' && values.size <= maxClasses) values.add(String(value as string));
+        if (typeof value !== 'object' && value !== '' && values.size <= maxClasses)
+          values.add(`${value as string | number}`);
       }
     }
     if (values.size > maxClasses || values.size < (classes === undefined ? 2 : 1)) {

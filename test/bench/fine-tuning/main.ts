@@ -28,7 +28,7 @@ const pathOf = (file: string) => fileURLToPath(new URL(file, import.meta.url));
 
 function resultsOf(program: string, args: readonly string[]): readonly Result[] {
   const output = execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] });
-  return (JSON.parse(output.trim().split('\n').at(-1)!) as BenchDocument<Result>).results;
+  return (JSON.parse(output.trim().split('\n').pop()!) as BenchDocument<Result>).results;
 }
 
 /** `argv` excludes the benchmark name. */
@@ -53,7 +53,9 @@ export async function run(argv: string[]): Promise<void> {
     const [best] = peers.toSorted((a, b) => a.windowSeconds - b.windowSeconds);
     const bytes = budget ? bytesOption('memory-budget', budget) : Math.floor(0.8 * (best?.allocatorPeakBytes ?? 0));
     const [ours] = resultsOf(process.execPath, [
-      ...[pathOf('../main.ts'), 'train', '--engine', 'xla', '--resident-batch', '--json', ...common],
+      pathOf('../main.ts'),
+      ...'train --engine xla --resident-batch --json'.split(' '),
+      ...common,
       ...flags({ model: pathOf('./program.ts'), batch: chosen.batchSize, parameters: JSON.stringify(chosen) }),
       ...(bytes > 0 ? flags({ 'memory-budget': bytes }) : []),
     ]);

@@ -88,7 +88,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions): Index
     ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
     const mask = new Int32Array(sequenceLength).fill(1, 0, length);
     const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
-    return { x, y: Int32Array.of(idOf(tokens.at(-1)!)) };
+    return { x, y: Int32Array.of(tokens[tokens.length - 1]! - labelBit) };
   };
   return { numSamples: rows.length, getItem };
 }
