@@ -50,16 +50,12 @@ async function chaos(storage: 'a volume' | 'S3', count: number, size: typeof sma
   const { width, batchMs, everySteps, timeoutSeconds, volumeMiB } = size;
   const s3 = storage === 'S3' ? await startS3Server() : undefined;
   if (s3 === undefined) configure(`mount -t tmpfs -o size=${volumeMiB}m volume /run`);
-  Object.assign(process.env, s3?.env);
+  Object.assign(process.env, s3?.env, sharded && { HAYATE_ENGINE: 'xla' });
   const cluster = await freshCluster();
   console.log(`seed ${seed}; a failed run leaves its logs in ${cluster.directory}`);
   const [name, directory] = ['disturbed', s3?.url ?? '/run'];
-  const containers = [{ name: 'worker', env: [{ name: 'HAYATE_ENGINE', value: 'xla' }] }];
   // The digest of sharded weights is comparable only with that of the same sharding.
-  const common = sharded && {
-    workers: { replicas: 2, template: { spec: { containers } } },
-    memory: { sharding: 'Full' },
-  };
+  const common = sharded && { memory: { sharding: 'Full' } };
   const spec = {
     ...common,
     communication: { heartbeatTimeoutSeconds: timeoutSeconds },

@@ -56,9 +56,8 @@ describe('a job with a sharded optimizer whose rank 0 hangs @long', () => {
     this.timeout(400_000);
     const cluster = await freshCluster();
     try {
-      const containers = [{ name: 'worker', env: [{ name: 'HAYATE_ENGINE', value: 'xla' }] }];
       const spec = {
-        workers: { replicas: 2, template: { spec: { containers } } },
+        workers: { replicas: 2 },
         communication: { heartbeatTimeoutSeconds: 4 },
         memory: { sharding: 'Optimizer' },
       };
