@@ -112,14 +112,6 @@ describe('parseCommand', () => {
     assert.equal(parse('frobnicate').err, "hayate: unknown command 'frobnicate'\nSee 'hayate --help'.\n");
   });
 
-  it('names the replacements of the native command of version 0.1', () => {
-    for (const args of [['native'], ['native', 'xla'], ['help', 'native']]) {
-      const { result, err } = parse(...args);
-      assert.equal(result, 2);
-      assert.match(err, /was removed; use 'hayate install cpu'/);
-    }
-  });
-
   function assertUsageError(line: string, message: string): void {
     const args = line.split(' ');
     const err = `hayate: ${message}\nSee 'hayate help ${args[0]}'.\n`;

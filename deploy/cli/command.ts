@@ -309,12 +309,6 @@ export function parseCommand(
     .exitOverride();
   const commands = defineCommands(program);
   const [first = 'help', topic = 'help'] = args;
-  if (first === 'native' || (first === 'help' && topic === 'native')) {
-    terminal.writeError(
-      "hayate: 'native' was removed; use 'hayate install cpu', 'hayate install gpu' or 'hayate doctor'\n",
-    );
-    return 2;
-  }
   // Commander suggests a command for `hayate strat`, but not for `hayate help strat`.
   const helpArgs = topic === 'help' ? ['--help'] : Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
   try {

@@ -5,7 +5,6 @@ export interface PackageJson {
   license: string;
   engines?: Readonly<Record<string, string>>;
   dependencies?: Readonly<Record<string, string>>;
-  devDependencies?: Readonly<Record<string, string>>;
   optionalDependencies?: Readonly<Record<string, string>>;
   /** All are optional. */
   peerDependencies?: Readonly<Record<string, string>>;
@@ -17,7 +16,7 @@ const entry = (module: string) => ({ types: `${module}.d.ts`, default: `${module
 export function describePackage(root: PackageJson, workspaces: readonly PackageJson[]): object {
   const { version, description, license, engines, optionalDependencies } = root;
   // Training programs import Node's built-in modules.
-  const types = Object.entries(root.devDependencies ?? {}).filter(([name]) => name === '@types/node');
+  const types = Object.entries(root.dependencies ?? {}).filter(([name]) => name === '@types/node');
   const needed = [...types, ...workspaces.flatMap(({ dependencies = {} }) => Object.entries(dependencies))]
     .filter(([name]) => !name.startsWith('@hayate/'))
     .sort(([a], [b]) => (a < b ? -1 : 1));

@@ -89,10 +89,6 @@ describe('chooseEngine', () => {
     );
   });
 
-  it('names the replacement of the native engine of version 0.1', () => {
-    assert.match(chosen({ engine: 'native' }, onCpu), /^configuration: .*unset HAYATE_ENGINE.*hayate install cpu/);
-  });
-
   it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),

@@ -40,7 +40,7 @@ export function chooseEngine(
   const engine = oneOf(engines, overrides.engine);
   const device = request.device === 'gpu' ? 'gpu' : (oneOf(devices, overrides.device) ?? 'cpu');
   const problems = [
-    ...(overrides.engine === 'native' ? [nativeRemoved] : unknownProblem('HAYATE_ENGINE', engines, overrides.engine)),
+    ...unknownProblem('HAYATE_ENGINE', engines, overrides.engine),
     ...unknownProblem('HAYATE_DEVICE', devices, overrides.device),
     ...(device === 'gpu' ? contradictions(overrides, request) : []),
   ];
@@ -93,9 +93,6 @@ function contradictions(overrides: EngineOverrides, request: EngineRequest): str
   }
   return problems;
 }
-
-const nativeRemoved =
-  'HAYATE_ENGINE: XLA has replaced the native engine; unset HAYATE_ENGINE, and run npx hayate install cpu or use the worker image';
 
 const withoutGpu = "set workers.resourceName to '' in the manifest";
 

@@ -18,14 +18,6 @@ describe('upgradeWarnings', () => {
     writeFileSync(addon, '');
     assert.deepEqual(upgradeWarnings(env), []);
   });
-
-  it('names the replacements of the native engine of version 0.1 and of its variable', () => {
-    using cache = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-outdated-'));
-    const env = { XDG_CACHE_HOME: cache.path };
-    assert.match(upgradeWarnings({ ...env, HAYATE_NATIVE_THREADS: '2' }).join(), /set PJRT_NPROC instead$/);
-    mkdirSync(path.join(xlaPaths(env, 'cpu').root, 'addon-0123456789abcdef'), { recursive: true });
-    assert.match(upgradeWarnings(env).join(), /no longer supported.*run npx hayate install cpu$/);
-  });
 });
 
 describe('prepareEngine', () => {

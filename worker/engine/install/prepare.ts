@@ -1,4 +1,4 @@
-import { existsSync, globSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { cacheRoot } from './cache.ts';
 import { checkGpuSupport } from './cuda/gpu-support.ts';
 import { doctor } from './doctor.ts';
@@ -8,19 +8,11 @@ import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** Warns about leftovers of an earlier version that would silently slow down local jobs. */
+/** After its C++ sources change, a clone has the plugin but no addon, which would silently slow down local jobs. */
 export function upgradeWarnings(env: Readonly<Record<string, string | undefined>>): string[] {
-  const { root, plugin, addon, isExternal } = xlaPaths(env, 'cpu');
-  const warnings = env['HAYATE_NATIVE_THREADS'] ? ['HAYATE_NATIVE_THREADS has no effect; set PJRT_NPROC instead'] : [];
-  if (env['HAYATE_ENGINE'] || isExternal) return warnings;
-  const fallback = 'so CPU jobs use the wasm engine; run npx hayate install cpu';
-  if (existsSync(plugin)) {
-    // After its C++ sources change, a clone has the plugin but no addon.
-    if (!existsSync(addon)) warnings.push(`XLA's addon is not compiled for these sources, ${fallback}`);
-  } else if (globSync('addon-*', { cwd: root }).length > 0) {
-    warnings.push(`the native engine in ${root} is no longer supported, ${fallback}`);
-  }
-  return warnings;
+  const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
+  if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];
+  return ["XLA's addon is not compiled for these sources, so CPU jobs use the wasm engine; run npx hayate install cpu"];
 }
 
 /** Implements `hayate install` and `hayate doctor`. Returns the exit code. */
