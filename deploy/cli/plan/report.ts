@@ -43,6 +43,9 @@ export function predictionLines(prediction: Prediction): string[] {
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
     ...(prediction.scaling === undefined ? [] : ['', ...scalingLines(prediction.scaling, batchSize, noun)]),
+    ...(prediction.scaling === undefined || prediction.sharding === 'None'
+      ? []
+      : ['', '  This job is sharded, but the prediction models only an all-reduce, so its steps will differ.']),
   ];
 }
 

@@ -5,6 +5,7 @@ import path from 'node:path';
 import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
 import type { AllReducePlan, Bucket } from '../../../communication/types.ts';
 import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
+import { layOutBuffers } from './all-reduce.ts';
 import { type Mps, startMps } from './mps.ts';
 import { sharedGpuEnvironment } from './shared-gpu.ts';
 import { buildEmulator } from './testing/emulated-gpu/build.ts';
@@ -55,6 +56,18 @@ function gradientOf(plan: AllReducePlan, seed: number): Float32Array {
 const sumOf = (all: readonly Float32Array[]) => all.reduce((sum, one) => sum.map((value, at) => value + one[at]!));
 const floatsOf = (bytes: Uint8Array) => new Float32Array(Uint8Array.from(bytes).buffer);
 const bytesOf = ({ buffer }: ArrayBufferView) => new Uint8Array(buffer);
+
+describe('layOutBuffers', () => {
+  it('gives the buffers of a region one aligned offset, and room for the largest', () => {
+    const buffers = [
+      { type: 'bf16', shape: [3000], region: 0 },
+      { type: 'f32', shape: [1] },
+      { type: 'f32', shape: [2500], region: 0 },
+      { type: 'f32', shape: [1] },
+    ] as const;
+    assert.deepEqual(layOutBuffers(buffers), { bytes: 5 * 4096, offsets: [0, 3 * 4096, 0, 4 * 4096] });
+  });
+});
 
 describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated GPU @native'}`, function () {
   this.timeout(isReal ? 45_000 : 120_000);
