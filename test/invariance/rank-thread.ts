@@ -144,7 +144,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const group = new EmulatedAllReduce(worldSize);
   const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
   const batchSize = job.samples / worldSize / accumulation;
-  while (rank > 0 && Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
+  if (rank > 0) while (Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
   const training = await buildTraining({
     program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
     parameters: {},

@@ -36,7 +36,7 @@ function decoder(tf: Tf, length = contextLength) {
 
 const tokenizer = {
   vocabSize,
-  encode: (text: string) => [...text].map(Number),
+  encode: (text: string) => text.split('').map(Number),
   decode: (ids: readonly number[]) => ids.join(' '),
 };
 

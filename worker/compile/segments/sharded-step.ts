@@ -154,7 +154,7 @@ export class ShardedStep implements GradientExchange {
       after[at]!.push(...collectPrevious, this.#run(copyIn, buffer), ...submissions(collectiveOf(buffer)));
       collectPrevious = this.#collect(buffer);
     }
-    after.at(-1)!.push(...collectPrevious);
+    after.at(-1).push(...collectPrevious);
     return { after, outputs };
   }
 

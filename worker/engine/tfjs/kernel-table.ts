@@ -45,7 +45,7 @@ export function runKernel(
 function copyOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
   if (name === 'Slice') {
     const x = inputs['x'] as TensorInfo;
-    const [, shape] = slice_util.parseSliceParams(x as never, attrs['begin'] as number[], attrs['size'] as number[]);
+    const [, shape] = slice_util.parseSliceParams(x, attrs['begin'] as number[], attrs['size'] as number[]);
     return { shape: shape!, dtype: x.dtype };
   }
   const tensors = name === 'Concat' ? (inputs['tensors'] as TensorInfo[]) : [];
