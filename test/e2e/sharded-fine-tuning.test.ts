@@ -80,7 +80,7 @@ describe('a fully sharded language model that trains on four ranks, is killed an
     for (const worker of workers) worker.signal('SIGKILL');
     await Promise.all(workers.map(({ ended }) => ended));
 
-    const saved = Number(/step-(\d+)/.exec(rig.checkpoints().at(-1)!)![1]);
+    const saved = Number(/step-(\d+)/.exec(rig.checkpoints().at(-1) ?? '')?.[1]);
     const steps = saved + 2;
     const resumed = await complete(rig, { ...job, worldSize: 3, steps, attempt: 2, ...(await changes(2)) });
     assert.match(outputs(resumed.workers), new RegExp(`from step ${saved} to ${steps}`));

@@ -156,7 +156,7 @@ export class RemoteFiles implements FileAccess {
     try {
       return await result;
     } catch (cause) {
-      const { code, details = '', message } = cause as grpc.ServiceError;
+      const { code, details, message } = cause as grpc.ServiceError;
       if (code !== grpc.status.ABORTED) this.#onLost(message);
       const [, errorCode, text = message] = (code === grpc.status.ABORTED && /^(\S+) (.*)$/s.exec(details)) || [];
       throw Object.assign(new Error(`${text} (on rank 0)`), { code: errorCode });

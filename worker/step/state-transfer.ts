@@ -25,13 +25,13 @@ export function download(engine: Engine, tensors: readonly (StateTensor & { hand
     const { transfer, staged, data } = inFlight.shift()!;
     engine.transfers?.wait(transfer);
     if (staged !== data) data.set(staged.subarray(0, data.length));
-    inFlightBytes -= staged.byteLength;
+    return staged.byteLength;
   };
   for (const tensor of tensors) {
     const staged = padded(tensor).data;
     inFlight.push({ transfer: engine.send(tensor.handle, staged), staged, data: tensor.data });
     inFlightBytes += staged.byteLength;
-    while (inFlightBytes > maxInFlightBytes) awaitOldest();
+    while (inFlightBytes > maxInFlightBytes) inFlightBytes -= awaitOldest();
   }
   while (inFlight.length > 0) awaitOldest();
 }
