@@ -15,6 +15,7 @@ export const warningConditions = {
   RowsTruncated: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
+  CallbackFailed: 'WorkerWarning',
   /** Stands for the reasons of a newer worker. */
   UnknownWarning: 'WorkerWarning',
 } as const;

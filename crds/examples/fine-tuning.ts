@@ -51,17 +51,17 @@ function fiveDigits(first: number) {
   const { pixels, labels } = readDigits();
   const selected = Array.from(labels.keys()).filter((at) => labels[at]! >= first && labels[at]! < first + 5);
   // The samples are sorted by label. A stride that is coprime to their count shuffles them.
-  const shuffled = selected.map((_, at) => selected[(at * 1009) % selected.length] as number);
+  const shuffled = selected.map((_, at) => selected[(at * 1009) % selected.length]!);
   const batchesOf =
     (indices: readonly number[]) =>
     (from: number, count: number): Batch => {
-      const chosen = Array.from({ length: count }, (_, i) => indices[(from + i) % indices.length] as number);
+      const chosen = Array.from({ length: count }, (_, i) => indices[(from + i) % indices.length]!);
       return {
         x: Float32Array.from(
           chosen.flatMap((at) => [...pixels.subarray(at * 784, (at + 1) * 784)]),
           (grey) => grey / 255,
         ),
-        y: Int32Array.from(chosen, (at) => (labels[at] as number) - first),
+        y: Int32Array.from(chosen, (at) => labels[at]! - first),
       };
     };
   return {

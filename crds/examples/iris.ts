@@ -1,35 +1,23 @@
-import { type DataContext, defineTraining } from 'hayate';
+import { csvDataset, defineTraining, randomSplit } from 'hayate';
 import { z } from 'zod';
 
-const species = ['setosa', 'versicolor', 'virginica'];
-/** The remaining rows are the validation set. */
-const trainedRows = 120;
-
-interface Row {
-  /** Sepal and petal measurements, by column name. */
-  xs: Record<string, number>;
-  ys: { species: string };
-}
+const read = (file: string) =>
+  csvDataset(file, {
+    numeric: ['sepal_length', 'sepal_width', 'petal_length', 'petal_width'],
+    target: 'species',
+    targetType: 'class',
+  });
+const split = async (file: string) => randomSplit(await read(file), [0.8, 0.2]);
 
 /** Classifies iris flowers from four measurements, read from a CSV file. */
 export default defineTraining({
   parameters: z.object({ file: z.string().default(new URL('iris.csv', import.meta.url).href) }),
   model: (tf) =>
     tf.sequential({
-      layers: [
-        tf.layers.dense({ inputShape: [4], units: 16, activation: 'relu' }),
-        tf.layers.dense({ units: species.length }),
-      ],
+      layers: [tf.layers.dense({ inputShape: [4], units: 16, activation: 'relu' }), tf.layers.dense({ units: 3 })],
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
-  data: (context) => rowsOf(context).take(trainedRows),
-  validation: { data: (context) => rowsOf(context).skip(trainedRows), metrics: ['accuracy'] },
+  data: async ({ parameters }) => (await split(parameters.file))[0],
+  validation: { data: async ({ parameters }) => (await split(parameters.file))[1], metrics: ['accuracy'] },
 });
-
-function rowsOf({ tf, parameters: { file } }: Pick<DataContext<{ file: string }>, 'tf' | 'parameters'>) {
-  return tf.data.csv(file, { columnConfigs: { species: { isLabel: true } } }).map((row) => {
-    const { xs, ys } = row as unknown as Row;
-    return { xs, ys: species.indexOf(ys.species) };
-  });
-}

@@ -25,7 +25,7 @@ export function apiSections(file: string): string[] {
   };
   return [
     'The exports of the `hayate` package. [Training programs](../guides/programs.md) shows how they fit together. ' +
-      'Subsections describe option and result types, which are not exported. `Tf` and `DataTf` are the TensorFlow.js ' +
+      'Subsections describe other types, which are not exported. `Tf` and `DataTf` are the TensorFlow.js ' +
       'module, and `LayersModel` is its model class.',
     exported.map(link).join(' · '),
     ...exported.flatMap((each) => sections(each, '##')),

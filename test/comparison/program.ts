@@ -2,6 +2,7 @@ import { generator } from '../../worker/engine/random.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { mapBatch } from '../../worker/graph/example.ts';
 import type { Batch, BatchData, Loss, TrainingProgram } from '../../worker/program/define.ts';
+import { isRegressionLoss } from '../../worker/program/loss-names.ts';
 import { customLoss, modelOf, secondOf, shapeAfter, type TestCase } from './test-case.ts';
 
 /** Losses that need positive targets. */
@@ -14,7 +15,8 @@ const needsPositiveTargets: ReadonlySet<string> = new Set([
 
 /** The test case as a user would write it. */
 export function programOf(testCase: TestCase): TrainingProgram {
-  const { optimizer } = testCase;
+  const { optimizer, loss, second } = testCase;
+  const isRegression = [loss, second?.loss].some(isRegressionLoss);
   return {
     model: () => modelOf(tf, testCase),
     loss: lossOf(testCase),
@@ -24,7 +26,7 @@ export function programOf(testCase: TestCase): TrainingProgram {
     },
     validation: {
       data: () => validationDataOf(testCase),
-      metrics: ['accuracy', 'meanSquaredError', 'meanAbsoluteError'],
+      metrics: [...(isRegression ? [] : ['accuracy' as const]), 'meanSquaredError', 'meanAbsoluteError'],
     },
   };
 }

@@ -56,15 +56,18 @@ describe('The npm package @e2e', function () {
     await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), directory);
     assert.ok(statSync(path.join(directory, tarball)).size < maxBytes);
 
+    const [program, script = ''] = tutorialBlocks('first-model', 'ts');
+    writeFileSync(path.join(directory, 'predict.mts'), script);
     const output = await run('bash', '-euc', tutorialBlocks('first-model', 'sh').join('')).catch((error: unknown) => {
       if (unreachable.test(String(error))) skipTest(this, 'the npm registry is unreachable');
       throw error;
     });
     assert.match(output, /job.yaml: moons is valid\n[^]*predicted peak[^]*moons finished in .*% accuracy/);
     assert.match(output, /^ {2}model +\.hayate\/volume\/checkpoints\/models\/default\/moons$/m);
-    assert.deepEqual(tutorialBlocks('first-model', 'ts'), [
-      readFileSync(path.join(directory, 'moons/program.ts'), 'utf8'),
-    ]);
+    assert.equal(program, readFileSync(path.join(directory, 'moons/program.ts'), 'utf8'));
+    // The script's points are the middles of the two moons.
+    assert.match(output, /^moon 0\nmoon 1$/m);
+    assert.doesNotMatch(program + script, /\bas\b|\bany\b|@ts-/);
     for (const file of ['model.json', 'model.safetensors', 'index.html'])
       assert.ok(existsSync(path.join(directory, 'exported/moons', file)), file);
 
@@ -82,7 +85,13 @@ describe('The npm package @e2e', function () {
     await assertLoadsInPlainTfjs(path.join(directory, 'models'), directory);
 
     await run('npm', 'pkg', 'set', 'type=module');
-    const layer = `import { rmsNormalization } from 'hayate';\nconsole.log(rmsNormalization({ name: 'norm' }).name);\n`;
+    const layer = `import { applyLayers, type RmsNormalizationOptions, rmsNormalization, type TrainingProgram } from 'hayate';
+const options: RmsNormalizationOptions = { name: 'norm' };
+export const model: TrainingProgram['model'] = (tf) => {
+  const inputs = tf.input({ shape: [2] });
+  return tf.model({ inputs, outputs: applyLayers([inputs, applyLayers(inputs, rmsNormalization())], tf.layers.add()) });
+};
+console.log(rmsNormalization(options).name);\n`;
     writeFileSync(path.join(directory, 'layer.ts'), layer);
     assert.match(await run(process.execPath, 'layer.ts'), /^norm$/m);
     writeFileSync(
@@ -116,7 +125,7 @@ export default defineTraining({
         '--moduleResolution',
         how[1],
       ];
-      assert.equal(await run(tsc, ...options, 'moons/program.ts', 'layer.ts'), '');
+      assert.equal(await run(tsc, ...options, 'moons/program.ts', 'layer.ts', 'predict.mts'), '');
       await assert.rejects(run(tsc, ...options, 'wrong.ts'), /wrong\.ts: wrong\.ts\(3,\d+\): error TS2322: [^\n]*\n$/);
     }
   });

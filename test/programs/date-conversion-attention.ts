@@ -1,4 +1,4 @@
-import { defineTraining } from 'hayate';
+import { applyLayers, defineTraining } from 'hayate';
 import { oneHot, randomInt, samples } from './samples.ts';
 
 const [inputs, outputs, letters] = [6, 5, 9];
@@ -23,18 +23,16 @@ export default defineTraining({
     const embedding = () => tf.layers.embedding({ inputDim: letters, outputDim: 16, maskZero: true });
     const question = tf.input({ shape: [inputs], name: 'question' });
     const soFar = tf.input({ shape: [outputs], name: 'soFar' });
-    const encoded = recurrent().apply(embedding().apply(question));
-    const last = new LastStep().apply(encoded);
-    const decoded = recurrent().apply(embedding().apply(soFar), { initialState: [last, last] });
-    const attention = tf.layers
-      .activation({ activation: 'softmax' })
-      .apply(tf.layers.dot({ axes: [2, 2] }).apply([decoded, encoded] as never));
-    const context = tf.layers.dot({ axes: [2, 1] }).apply([attention, encoded] as never);
-    const both = tf.layers.concatenate().apply([context, decoded] as never);
+    const encoded = applyLayers(question, embedding(), recurrent());
+    const last = applyLayers(encoded, new LastStep());
+    const decoded = applyLayers([applyLayers(soFar, embedding()), last, last], recurrent());
+    const scores = applyLayers([decoded, encoded], tf.layers.dot({ axes: [2, 2] }));
+    const attention = applyLayers(scores, tf.layers.activation({ activation: 'softmax' }));
+    const context = applyLayers([attention, encoded], tf.layers.dot({ axes: [2, 1] }));
     const each = (units: number, activation: 'tanh' | 'softmax') =>
       tf.layers.timeDistributed({ layer: tf.layers.dense({ units, activation }) });
-    const answer = each(letters, 'softmax').apply(each(16, 'tanh').apply(both));
-    return tf.model({ inputs: [question, soFar], outputs: answer as typeof question });
+    const answer = applyLayers([context, decoded], tf.layers.concatenate(), each(16, 'tanh'), each(letters, 'softmax'));
+    return tf.model({ inputs: [question, soFar], outputs: answer });
   },
   loss: 'softmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),

@@ -14,7 +14,7 @@ export default defineTraining({
       override call(inputs: unknown) {
         const x = [inputs].flat()[0] as ReturnType<typeof tf.zeros>;
         const powers = tf.concat([tf.onesLike(x), x, tf.square(x), tf.mul(tf.square(x), x)], 1);
-        return tf.matMul(powers, this.#coefficients?.read() as never);
+        return tf.matMul(powers, this.#coefficients!.read());
       }
     }
     return tf.sequential({ layers: [tf.layers.inputLayer({ inputShape: [1] }), new Polynomial()] });

@@ -65,7 +65,10 @@ export function nonFiniteError(
     ranks.length === 0
       ? 'the gradients of all ranks are finite, but their sum overflows'
       : `${who} computed gradients that are NaN or infinite`;
-  const advice = ranks.length === 0 ? 'lower the learning rate' : 'lower the learning rate, or check the data for NaN';
+  const advice =
+    ranks.length === 0
+      ? 'lower the learning rate'
+      : 'look for such values in the data with hayate validate, or else lower the learning rate';
   const message = `${what}, for layer ${layer} in step ${step + 1}; ${advice}`;
   return new AllReduceError('nonFinite', message, { blamedRank: ranks[0] });
 }

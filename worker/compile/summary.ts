@@ -61,6 +61,7 @@ export interface BuildSummary extends PlanSummary {
   monitor?: Monitor;
   /** Whether the program validates periodically, and so stores its best model. */
   savesBest?: boolean;
+  hasCallbacks?: boolean;
 }
 
 /** What a worker's compute thread adds. */

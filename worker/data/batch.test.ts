@@ -114,11 +114,19 @@ describe('feedsOf', () => {
 });
 
 describe('targets of a multi-output model', () => {
-  it('must be keyed by name, even if the losses are a list', () => {
+  it('must be keyed by name, unless the losses are a list', () => {
     const spec = { part: 'y', shape: [1], dtype: 'float32', classes: undefined } as const;
     const specs = ['box', 'label'].map((name) => ({ ...spec, name }));
     const x = Float32Array.of(1);
     for (const y of [[x, x], { 0: x, 1: x }])
       assert.throws(() => feedsOf(specs, { x, y } as never, 'batch'), /y must be \{ box, label \}.*not a list/);
+    const indexed = specs.map((each, index) => ({ ...each, index }));
+    const [box, label] = [Float32Array.of(2), Float32Array.of(3)];
+    for (const y of [[box, label], { 0: box, 1: label }, { label, box }])
+      assert.deepEqual(feedsOf(indexed, { x, y }, 'batch'), [box, label]);
+    assert.throws(
+      () => feedsOf(indexed, { x, y: [x, x, x] }, 'batch'),
+      /list of 3, but the losses need \[box, label\]/,
+    );
   });
 });

@@ -46,7 +46,9 @@ function notBatches(part: string, dataset: unknown): ProgramError {
 }
 
 /** Describes one tensor that a graph reads from each batch. */
-export interface FeedSpec extends Pick<Feed, 'part' | 'name' | 'preprocessing'>, Pick<Value, 'shape' | 'dtype'> {
+export interface FeedSpec
+  extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing'>,
+    Pick<Value, 'shape' | 'dtype'> {
   /** Number of classes, if this feed holds the class indices for a built-in loss. */
   classes: number | undefined;
   /** A label that is valid even if it is not a class. */
@@ -82,17 +84,23 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/** Reports several inputs or outputs that are not keyed by name, and sample weights that the first batch lacked. */
+/** Reports several inputs or outputs that do not match the model's, and sample weights that the first batch lacked. */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
-    const names = feeds.filter((feed) => feed.part === part).map(({ name }) => name);
-    const isSingle = ArrayBuffer.isView(batch[part]);
+    const own = feeds.filter((feed) => feed.part === part);
+    const names = own.map(({ name }) => name);
+    const data = batch[part] ?? {};
+    const isSingle = ArrayBuffer.isView(data);
     // mapBatch converts a list to a record keyed by index.
-    const isList = Object.hasOwn(batch[part] ?? {}, 0) && !names.includes('0');
-    if (names.length < 2 || !(isSingle || isList)) continue;
-    const given = isSingle ? 'one for all' : 'a list';
-    const role = part === 'x' ? 'input' : 'output';
-    yield `${part} must be { ${names.join(', ')} }, an array for each ${role} of the model, not ${given}`;
+    const isList = !isSingle && Object.hasOwn(data, 0) && !names.includes('0');
+    if (isList && own[0]?.index !== undefined) {
+      const { length } = Object.keys(data);
+      if (length !== own.length) yield `y is a list of ${length}, but the losses need [${names.join(', ')}]`;
+    } else if (names.length > 1 && (isSingle || isList)) {
+      const given = isSingle ? 'one for all' : `a list${part === 'y' ? ', unless loss is a list' : ''}`;
+      const role = part === 'x' ? 'input' : 'output';
+      yield `${part} must be { ${names.join(', ')} }, an array for each ${role} of the model, not ${given}`;
+    }
   }
   const isTraining = feeds.some(({ part }) => part !== 'x');
   if (isTraining && batch.sampleWeight !== undefined && !feeds.some(({ part }) => part === 'sampleWeight'))

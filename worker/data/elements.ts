@@ -28,10 +28,14 @@ function batchOf(element: unknown): Batch {
   rejectUnknownKeys('an element of the dataset', element as object, ['xs', 'ys', 'x', 'y', 'sampleWeight']);
   return {
     x: arraysOf('xs', x),
-    ...(y !== undefined && { y: arraysOf('ys', y) }),
+    ...(y !== undefined && { y: arraysOf('ys', isListOfArrays(y) ? Object.fromEntries(y.entries()) : y) }),
     ...(sampleWeight !== undefined && { sampleWeight: Float32Array.from(arrayOf('sampleWeight', sampleWeight)) }),
   };
 }
+
+/** The targets of several outputs. A list of numbers, nested or not, is one target. */
+const isListOfArrays = (y: unknown): y is unknown[] =>
+  Array.isArray(y) && y.length > 0 && y.every((each) => isTensor(each) || ArrayBuffer.isView(each));
 
 function arraysOf(name: string, value: unknown): Batch['x'] {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return arrayOf(name, value);

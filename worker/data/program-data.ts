@@ -1,9 +1,11 @@
 import { generator } from '../engine/random.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
+import { dataOf } from '../graph/loss/objective.ts';
 import type {
   Batch,
   DataContext,
   Dataset,
+  DatasetInfo,
   IndexedDataset,
   IterableDataset,
   TrainingProgram,
@@ -12,10 +14,12 @@ import { asProgramError, ProgramError } from '../program/program-error.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
+import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
 import { elementsOf, isTfDataset } from './elements.ts';
 import { beginAlike, type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
 import { LoaderPool, type PoolOptions } from './loader/pool.ts';
 import { prefetchBatches } from './loader/prefetch.ts';
+import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
 import type { PreparedBatch } from './queue.ts';
 import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
@@ -67,6 +71,7 @@ export class ProgramData implements DataSource {
   readonly #program: TrainingProgram;
   readonly #context: Context;
   readonly #dataset: Dataset;
+  readonly #info: DatasetInfo;
   readonly #scope: DataScope;
   readonly #pool: LoaderPool;
   readonly #randomness: Randomness;
@@ -89,8 +94,11 @@ export class ProgramData implements DataSource {
     this.#scope = scope;
     this.#pool = pool;
     this.#randomness = randomness;
-    scope.classes = classesOf(data) ?? scope.classes;
-    this.example = example && { ...example, ...exampleOf(example, scope.classes) };
+    const { classes = scope.classes, metadata } = infoOf(data);
+    checkMetadata(metadata);
+    scope.classes = classes;
+    this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
+    this.example = example && { ...example, ...exampleOf(example, this.#info) };
     this.samples = datasetSize(data);
     this.#opened = example && rest && { first: example, rest };
   }
@@ -158,6 +166,20 @@ export class ProgramData implements DataSource {
         randomnessProblem,
         summaries: this.summaries,
       };
+    });
+  }
+
+  /** Describes the first value that is NaN or infinite. Of a generator, it reads only the first batch. */
+  findNonFinite(specs: readonly FeedSpec[], clock: () => number): Promise<string | undefined> {
+    return withScope(this.#scope, async () => {
+      const { example } = this;
+      // Images and tokens are integers, and their datasets are slow to open and to read.
+      if (example === undefined || !specs.some((spec) => dataOf(example, spec) instanceof Float32Array)) return;
+      const dataset = isMapStyle(this.#dataset) || isTfDataset(this.#dataset) ? this.#dataset : [example];
+      const found = await findNonFinite('data', dataset, specs, clock);
+      if (found !== undefined) return found;
+      const { value: validation } = await this.#openValidation();
+      return validation && (await findNonFinite('validation.data', validation, specs, clock));
     });
   }
 
@@ -248,7 +270,7 @@ export class ProgramData implements DataSource {
     try {
       const { value: data } = await this.#openValidation();
       if (data === undefined) return;
-      checkClasses(this.#scope.classes, classesOf(data));
+      checkSameEncoding({ ...this.#info, ...(this.#scope.classes && { classes: this.#scope.classes }) }, infoOf(data));
       if (isMapStyle(data)) {
         checkMapStyle(part, data);
         const order =
@@ -305,15 +327,6 @@ export class ProgramData implements DataSource {
 }
 
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;
-
-const classesOf = (data: Dataset) => (data as Partial<IndexedDataset> | null)?.classes;
-
-function checkClasses(training: readonly string[] | undefined, validation: readonly string[] = []): void {
-  const label = validation.findIndex((name, at) => name !== training?.[at]);
-  if (training === undefined || label < 0) return;
-  const problem = `label ${label} is ${validation[label]} in validation.data, but ${training[label] ?? 'unused'} in data`;
-  throw new ProgramError('badBatch', `${problem}; give both the same classes`);
-}
 
 function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): boolean {
   const [input] = specs;

@@ -1,8 +1,12 @@
 import type { ArrayDataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
+import { infoOf } from './dataset-info.ts';
 import { checkMapStyle, gather, isMapStyle } from './samples.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
+
+/** By the `getItem` of a subset, so that errors can name a sample as the program numbers it. */
+export const originalIndices = new WeakMap<IndexedDataset['getItem'], Uint32Array>();
 
 /**
  * Splits a dataset into disjoint random subsets, like PyTorch's `random_split`. The split depends only on the size of
@@ -29,13 +33,10 @@ export function randomSplit<const Lengths extends readonly number[]>(
   let end = 0;
   const subsets = countsOf(lengths, dataset.numSamples).map((numSamples): IndexedDataset => {
     const indices = order.subarray(end, (end += numSamples));
-    if (!('getItem' in dataset)) return { numSamples, getItem: (index) => gather(dataset, [indices[index]!]) };
-    const { classes } = dataset;
-    return {
-      numSamples,
-      getItem: (index, random) => dataset.getItem(indices[index]!, random),
-      ...(classes && { classes }),
-    };
+    const getItem: IndexedDataset['getItem'] = (index, random) =>
+      'getItem' in dataset ? dataset.getItem(indices[index]!, random) : gather(dataset, [indices[index]!]);
+    originalIndices.set(getItem, indices);
+    return { numSamples, getItem, ...infoOf(dataset) };
   });
   return subsets as { [Part in keyof Lengths]: IndexedDataset };
 }

@@ -195,7 +195,7 @@ export function checkMapStyle(source: DatasetSource, data: ArrayDataset | Indexe
   const { numSamples } = data;
   const problems: string[] = [];
   if (!('getItem' in data)) {
-    rejectUnknownKeys(`the result of ${source}`, data, ['numSamples', 'x', 'y', 'sampleWeight']);
+    rejectUnknownKeys(`the result of ${source}`, data, ['numSamples', 'x', 'y', 'sampleWeight', 'classes', 'metadata']);
     checkTypedArrays(source, data);
     mapBatch(data, (array, { part, name }) => {
       if (array.length === 0 || array.length % numSamples !== 0)

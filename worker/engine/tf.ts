@@ -15,6 +15,7 @@ patchLayers();
 export const tf: Tf = { ...core, ...layers, ...patchedOps, layers: checkedLayers, loadLayersModel };
 export type Tf = Omit<typeof core, keyof typeof layers> & typeof layers;
 export type Tensor = core.Tensor;
+export type SymbolicTensor = layers.SymbolicTensor;
 export type Variable = core.Variable;
 export type TensorInfo = core.TensorInfo;
 export type LayersModel = layers.LayersModel;

@@ -7,7 +7,7 @@ export class NonFiniteError extends Error {
   readonly step: number;
   constructor(step: number, what: string) {
     super(
-      `${what} became NaN or infinite in step ${step + 1}; lower the learning rate, or check the data for NaN; training.maxSkippedSteps allows skipping such steps`,
+      `${what} became NaN or infinite in step ${step + 1}; look for such values in the data with hayate validate, or else lower the learning rate; training.maxSkippedSteps allows skipping such steps`,
     );
     this.step = step;
   }

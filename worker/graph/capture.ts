@@ -26,7 +26,7 @@ import type { Constant, Feed, Graph, Value, ValueId, Variable } from './graph.ts
 import { asGraphError, GraphError } from './graph-error.ts';
 import { addLayerNameToErrors, rejectUntrackedWeights } from './layers.ts';
 import { meanStatistics } from './loss/builtin-metrics.ts';
-import { endsWithSigmoid, scoresOf } from './loss/logits.ts';
+import { finalActivation, scoresOf } from './loss/logits.ts';
 import { fusedLoss, lossTerms, regularized } from './loss/loss.ts';
 import { withOutputMasks } from './loss/masks.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
@@ -119,7 +119,7 @@ export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<
         y: yOf(objective, fed, output, name),
         mask: masks[output],
         term: objective.terms.find((term) => term.output === output),
-        endsWithSigmoid: endsWithSigmoid(recording, predictions[output] as Tensor),
+        ...finalActivation(recording, predictions[output] as Tensor),
         scoreFor: (fn: BuiltinLoss) => {
           const metricObjective = { terms: [{ fn, output, y: undefined }], targets: [] };
           return scoresOf(recording, predictions, metricObjective)[output] as Tensor;

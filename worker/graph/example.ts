@@ -1,4 +1,4 @@
-import type { Batch, BatchData } from '../program/define.ts';
+import type { Batch, BatchData, DatasetInfo } from '../program/define.ts';
 import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import type { Feed } from './graph.ts';
 import type { ModelMetadata } from './saved-model.ts';
@@ -13,7 +13,7 @@ export interface Example extends Batch {
 }
 
 /** Moves the preprocessing of a batch's images to `metadata`, since arrays lose their properties between threads. */
-export function exampleOf(batch: Batch, classes: readonly string[] | undefined): Example {
+export function exampleOf(batch: Batch, { classes, metadata: dataset }: DatasetInfo): Example {
   const inputs: [string, Preprocessing][] = [];
   let hasImages = false;
   // A null y is reported when the batch is checked.
@@ -26,6 +26,7 @@ export function exampleOf(batch: Batch, classes: readonly string[] | undefined):
   });
   const metadata = {
     ...(classes && { classes }),
+    ...(dataset && { dataset }),
     ...(inputs.length > 0 && { preprocessing: Object.fromEntries(inputs) }),
   };
   return { ...(hasImages ? converted : batch), ...(Object.keys(metadata).length > 0 && { metadata }) };
@@ -46,7 +47,7 @@ export function resizeExample(example: Example, inputName: string, perSample: nu
 
 /** Maps every array of a batch and preserves its structure. */
 export function mapBatch({ x, y, sampleWeight }: Batch, change: (array: BatchData, key: FeedKey) => BatchData): Batch {
-  const changed = (part: FeedKey['part'], data: Batch['x']) =>
+  const changed = (part: FeedKey['part'], data: NonNullable<Batch['y']>) =>
     ArrayBuffer.isView(data)
       ? change(data, { part, name: part })
       : Object.fromEntries(Object.entries(data).map(([name, array]) => [name, change(array, { part, name })]));

@@ -101,6 +101,8 @@ export interface Feed {
   part: 'x' | 'y' | 'sampleWeight';
   /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
+  /** The position in y, if that may be a list. */
+  index?: number;
   value: ValueId;
   /** Set for an image that is uploaded as uint8 and normalized by the graph. */
   preprocessing?: Preprocessing;

@@ -35,6 +35,8 @@ export interface SavedModel {
 export interface ModelMetadata {
   /** Class names by label. */
   classes?: readonly string[];
+  /** The `metadata` of the training dataset. */
+  dataset?: Readonly<Record<string, unknown>>;
   /** Of each image input, by its key in the batch's `x`; `x` if that is a single array. */
   preprocessing?: Readonly<Record<string, Preprocessing>>;
 }

@@ -4,10 +4,11 @@ import type { CompiledTraining } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSummary } from '../data/scope.ts';
+import { needsExample } from '../graph/loss/objective.ts';
 import { initialWeightsSource, matchMessages } from '../model-files/initial-weights.ts';
 import { jobIn, matchPretrainedWeights, type WeightSourceContext } from '../model-files/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
-import { adviceOnPath } from '../program/program-error.ts';
+import { adviceOnPath, ProgramError } from '../program/program-error.ts';
 import { isS3 } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { S3Error } from '../storage/s3-client.ts';
@@ -18,6 +19,8 @@ export interface InputCheck {
   skipped: readonly string[];
   /** What became of the rows of each text dataset. */
   data?: readonly DataSummary[];
+  /** Names a value of the data that is not finite, if the job may tolerate it. */
+  nonFinite?: string;
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
 }
@@ -28,25 +31,37 @@ export interface InputCheckRequest {
   /** The dataset, if it is already open. */
   data: ProgramData | undefined;
   places: WeightSourceContext;
+  /** Whether `training.maxSkippedSteps` is set. */
+  skipsSteps: boolean;
   /** Called with the name of the program field that is checked next. */
   onRunning: (part: string | undefined) => void;
 }
 
-/** Checks a program's first batch and its initial weights. Throws if either is invalid. */
+/** Checks a program's first batch, that its data is finite, and its initial weights. Throws if one is invalid. */
 export async function checkInputs(
   request: InputCheckRequest,
   training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model'>,
 ): Promise<InputCheck> {
   const { program, context, data, onRunning } = request;
   let summaries: readonly DataSummary[] = [];
+  let nonFinite: string | undefined;
   onRunning('data');
   const noBatch = await unavailableReason(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
-    await opened.training(feedSpecs(training.graph), { ...context, steps: 1 }).next();
+    const specs = feedSpecs(training.graph);
+    await opened.training(specs, { ...context, steps: 1 }).next();
     summaries = opened.summaries;
+    nonFinite = await opened.findNonFinite(specs, () => performance.now());
   });
+  // A loss function may mask such values, as it does missing labels.
+  if (nonFinite !== undefined && !request.skipsSteps && !needsExample(program.loss))
+    throw new ProgramError('badBatch', `${nonFinite}; replace the value or remove the sample`);
   const skipped = noBatch === undefined ? [] : [`its data was not checked: ${noBatch}`];
-  return { ...(await checkWeights(request, training, skipped)), ...(summaries.length > 0 && { data: summaries }) };
+  return {
+    ...(await checkWeights(request, training, skipped)),
+    ...(summaries.length > 0 && { data: summaries }),
+    ...(nonFinite && { nonFinite }),
+  };
 }
 
 async function checkWeights(

@@ -42,7 +42,7 @@ export type OnRunning = (part: string | undefined) => void;
 
 export interface DryRunReport extends InputCheck {
   prediction: Prediction;
-  /** Reasons why results depend on how the global batch is split. Empty unless inputs are checked. */
+  /** Why results depend on how the batch is split, and values that are not finite. Empty unless inputs are checked. */
   warnings: readonly string[];
 }
 
@@ -114,7 +114,9 @@ export async function predict(
         checkpoints: resolveLocation(volume, spec.checkpoint.directory),
         job: { namespace: job.namespace, uid: '' },
       };
-      files = await checkInputs({ program: loaded, context, data, places, onRunning }, planned);
+      const skipsSteps = (training.maxSkippedSteps ?? 0) > 0;
+      files = await checkInputs({ program: loaded, context, data, places, skipsSteps, onRunning }, planned);
+      if (files.nonFinite !== undefined) warnings = [...warnings, files.nonFinite];
       onRunning(undefined);
     };
     const memoryPrediction = await predictMemory(request, target, checksInputs ? checkRead : undefined);

@@ -1,6 +1,7 @@
 import type { z } from 'zod';
 import type { DataTf } from '../engine/data-tf.ts';
 import type { LayersModel, Tf, Tensor as TfTensor } from '../engine/tf.ts';
+import type { CallbackContext, Callbacks } from './callbacks.ts';
 import type { CompletionOptions } from './completions.ts';
 import type { BuiltinLoss, KerasLossName } from './loss-names.ts';
 import type { OptimizerOptions } from './optimizer.ts';
@@ -120,10 +121,26 @@ export type BatchData = Float32Array | Int32Array | Pixels;
 export interface Batch {
   /** Inputs, `[batchSize, …inputShape]`. For several inputs, a record by layer name. */
   x: BatchData | Readonly<Record<string, BatchData>>;
-  /** Targets, see {@link LossName}. For several outputs, a record by layer name. Optional with a custom loss. */
-  y?: BatchData | Readonly<Record<string, BatchData>>;
+  /**
+   * Targets, see {@link LossName}. For several outputs, a record by layer name, or a list if `loss` is one.
+   * Optional with a custom loss.
+   */
+  y?: BatchData | Readonly<Record<string, BatchData>> | readonly BatchData[];
   /** Factor of each sample's loss, `[batchSize]`. Allowed only if the first batch has it. */
   sampleWeight?: Float32Array;
+}
+
+/**
+ * What prediction needs to know about the training data. It is saved with the model, and `loadModel` returns it. Add it
+ * to a generator or a `tf.data` dataset with `Object.assign`.
+ * @example
+ * const info: DatasetInfo = { classes: ['ham', 'spam'], metadata: { vocabulary: ['free', 'meeting'] } };
+ */
+export interface DatasetInfo {
+  /** Class names by label. Validation data with other classes fails the job. */
+  classes?: readonly string[];
+  /** At most 4 MiB of JSON, such as a vocabulary or scaling. Other values, such as a Map or NaN, fail the job. */
+  metadata?: Readonly<Record<string, unknown>>;
 }
 
 /**
@@ -132,7 +149,7 @@ export interface Batch {
  * @example
  * const dataset: ArrayDataset = { numSamples: 2, x: Float32Array.of(0, 1, 1, 1), y: Int32Array.of(1, 0) };
  */
-export interface ArrayDataset extends Batch {
+export interface ArrayDataset extends Batch, DatasetInfo {
   /** Size of the dataset, a positive integer. */
   numSamples: number;
 }
@@ -147,7 +164,7 @@ export interface ArrayDataset extends Batch {
  *   getItem: (index) => ({ x: Float32Array.of(index), y: Float32Array.of(index ** 2) }),
  * };
  */
-export interface IndexedDataset {
+export interface IndexedDataset extends DatasetInfo {
   /** Size of the dataset, as `__len__`. */
   numSamples: number;
   /**
@@ -155,8 +172,6 @@ export interface IndexedDataset {
    * concurrently. Use `random` for augmentation: it is like `Math.random`, but reproducible after a restart.
    */
   getItem: (index: number, random: () => number) => Batch | Promise<Batch>;
-  /** Class names by label, which are saved with the model. Validation data with other classes fails the job. */
-  classes?: readonly string[];
 }
 
 /**
@@ -205,6 +220,7 @@ export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDatase
  * - `auc` is the area under the ROC curve, from histograms, macro-averaged one-vs-rest over at most 256 classes.
  * - `perplexity` is exp of the mean cross entropy, without weights or label smoothing.
  * - `confusionMatrix` appears only in the training report. Classes from the 50th on share one row and column.
+ * - All of these are rejected for a regression: a loss such as `mse` without a final sigmoid or softmax.
  * @example
  * const metric: MetricName = 'top3Accuracy';
  */
@@ -324,6 +340,8 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   maxSkippedSamples?: number;
   /** Default: no validation. */
   validation?: ValidationOptions<P, Y, Prediction>;
+  /** Creates the callbacks, on a separate thread of rank 0, each time training starts or resumes. Default: none. */
+  callbacks?: (context: CallbackContext<P>) => Callbacks | Promise<Callbacks>;
 }
 
 /**

@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module';
 import { z } from 'zod';
-import type { LayersModel } from '../engine/tf.ts';
+import type { LayersModel, SymbolicTensor as TfSymbolicTensor } from '../engine/tf.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
 import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
@@ -10,7 +10,45 @@ import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normaliz
 import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
 import { integer, isRecord, matching, mustBe, optionProblems, options, select } from './options.ts';
 
-type Layer = LayersModel['layers'][number];
+export type {
+  LayerOptions,
+  LoraDenseOptions,
+  LoraEmbeddingOptions,
+  MultiHeadAttentionOptions,
+  PositionEmbeddingOptions,
+  RmsNormalizationOptions,
+  TiedOutputHeadOptions,
+};
+
+/** A layer of `tf.layers` or of this package, or a model. */
+export type Layer = LayersModel['layers'][number];
+
+/** A value in a functional model: the result of `tf.input` or {@link applyLayers}, like Keras's `KerasTensor`. */
+export type SymbolicTensor = TfSymbolicTensor;
+
+/**
+ * Applies layers, or functions that do so, in order, like PyTorch's `nn.Sequential`. Unlike that of `layer.apply`, the
+ * result has the type that `tf.model` takes.
+ * @param input a list if the first layer has several inputs
+ * @throws TypeError if the last layer has several outputs
+ * @example
+ * const model: TrainingProgram['model'] = (tf) => {
+ *   const inputs = tf.input({ shape: [8] });
+ *   const branch = applyLayers(inputs, rmsNormalization(), tf.layers.dense({ units: 8 }));
+ *   return tf.model({ inputs, outputs: applyLayers([inputs, branch], tf.layers.add()) });
+ * };
+ */
+export function applyLayers(
+  input: SymbolicTensor | SymbolicTensor[],
+  ...layers: (Layer | ((x: SymbolicTensor) => SymbolicTensor))[]
+): SymbolicTensor {
+  let x = input;
+  for (const layer of layers)
+    x = typeof layer === 'function' ? layer(x as SymbolicTensor) : (layer.apply(x) as typeof x);
+  if (!Array.isArray(x)) return x;
+  if (x.length === 1) return x[0]!;
+  throw new TypeError(`applyLayers returns one tensor, but the last layer has ${x.length} outputs; call its apply`);
+}
 
 /**
  * Multi-head attention with input and output projections, like Keras's `MultiHeadAttention` and

@@ -6,6 +6,7 @@ import { z } from 'zod';
 import { loadProgram } from './load.ts';
 import { parseParameters } from './parameters.ts';
 import { ConfigurationError, ProgramError } from './program-error.ts';
+import { programFiles } from './program-files.ts';
 
 describe('loadProgram', () => {
   let directory: string;
@@ -135,6 +136,33 @@ describe('loadProgram', () => {
       console.warn = before;
     });
     assert.deepEqual(warnings, ['3 rows have no price']);
+  });
+
+  it('imports a TypeScript file by its compiled name, unless that file exists', async () => {
+    write('features.ts', `export const loss: string = 'huber';`);
+    write('both.ts', 'throw new Error();');
+    write('both.js', 'export {};');
+    const text = `${imports}import './both.js';\nimport { loss } from './features.js';\nexport default { ...${program}, loss };`;
+    assert.equal((await load(write('compiled-name.ts', text))).loss, 'huber');
+    const [entry] = programFiles(path.join(directory, 'compiled-name.ts'));
+    assert.deepEqual(
+      entry!.imports.map(({ specifier, target }) => [specifier, path.basename(target!)]),
+      [
+        ['./both.js', 'both.js'],
+        ['./features.ts', 'features.ts'],
+      ],
+    );
+    await assertRejected(write('absent.ts', `import './nothing.js';`), 'moduleFailed', /nothing\.js/);
+  });
+
+  it('suggests a fix for imports of types and directories', async () => {
+    await assertRejected(
+      write('type.ts', `import { Batch } from 'hayate';`),
+      'moduleFailed',
+      /import \{ type Batch \}/,
+    );
+    mkdirSync(path.join(directory, 'folder'));
+    await assertRejected(write('directory.ts', `import './folder';`), 'moduleFailed', /such as index\.ts$/);
   });
 
   it('suggests a fix for imports without an extension or attribute', async () => {

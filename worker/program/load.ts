@@ -100,6 +100,9 @@ function adviceOn(message: string): string {
   if (message.includes('needs an import attribute of "type: json"')) {
     return `; write import … from '….json' with { type: 'json' }`;
   }
+  const name = /does not provide an export named '(\w+)'/.exec(message)?.[1];
+  if (name !== undefined) return `; if it is a type, write import { type ${name} }, since Node only strips types`;
+  if (message.startsWith('Directory import')) return '; name the file in it, such as index.ts';
   if (message.startsWith('Unknown file extension')) return '; a program is a module in TypeScript or JavaScript';
   const missing = /Cannot find module '(\/[^']+)'/.exec(message)?.[1];
   const suggestion = ['.ts', '.js', '.mjs'].find(
@@ -130,6 +133,9 @@ const programSchema = options(
         'must be the URL or the path of a file, job:NAME, or a function that returns one',
       )
       .optional(),
+    callbacks: callable(
+      'must be a function: () => ({ onMetrics, onEnd }); validation: { everySteps, patience } stops early',
+    ).optional(),
     maxSkippedSamples: z.int('must be an integer').min(0, 'must be at least 0').optional(),
     loss: lossSchema,
     validation: validationSchema,
@@ -145,7 +151,7 @@ function adviceFor(name: string): string | undefined {
     return 'put them in the batches: yield { x, y, sampleWeight }';
   if (name === 'epochs' || name === 'steps' || name === 'batchSize')
     return 'the manifest has training.steps, training.epochs and training.globalBatchSize';
-  if (name === 'callbacks' || name === 'earlyStopping' || name === 'patience')
+  if (name === 'earlyStopping' || name === 'patience')
     return 'validation: { data: …, everySteps: 50, patience: 3 } stops early and keeps the best model';
   if (name === 'evaluate' || name === 'metrics') return "write validation: { data: …, metrics: ['accuracy'] }";
   return undefined;

@@ -29,4 +29,6 @@ export const lossNames = [...byName.keys()];
 
 export const isLossName = (name: unknown): name is BuiltinLoss | KerasLossName => byName.has(name as string);
 export const builtinLoss = (name: BuiltinLoss | KerasLossName) => byName.get(name) as BuiltinLoss;
+export const isRegressionLoss = (name: unknown) =>
+  isLossName(name) && /Error$|^(huber|logCosh|poisson)$/.test(builtinLoss(name));
 export const isCrossEntropy = (name: unknown) => isLossName(name) && builtinLoss(name).endsWith('CrossEntropy');

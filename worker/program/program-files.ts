@@ -2,14 +2,14 @@ import { readFileSync, realpathSync, statSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import { provided } from './provided-packages.ts';
 import { referencesIn } from './references.ts';
-import { resolveAsNode } from './resolution.ts';
+import { resolveAsNode, typeScriptSource } from './resolution.ts';
 
 /** A source file of a training program, with the imports and data files that it references. */
 export interface ProgramFile {
   /** Real path. */
   file: string;
   text: Buffer;
-  /** Imports of local files. `target` is undefined if the file does not exist. */
+  /** Imports of local files, with `.ts` where `.js` stands for it. `target` is undefined if the file does not exist. */
   imports: { specifier: string; target: string | undefined }[];
   /** Specifiers of imported npm packages that Hayate does not provide. */
   packages: string[];
@@ -35,7 +35,12 @@ export function programFiles(entry: string): ProgramFile[] {
     const { modules, files } = referencesIn(file, text.toString('utf8'));
     const imports = modules
       .filter(({ specifier }) => localSpecifier.test(specifier))
-      .map(({ reference, specifier }) => ({ specifier, target: fileOf(resolveAsNode(reference, specifier, file)) }));
+      .map(({ reference, specifier }) => {
+        const find = (name: string) => fileOf(resolveAsNode(reference, name, file));
+        const source = find(specifier) === undefined ? typeScriptSource(specifier) : specifier;
+        const target = find(source);
+        return { specifier: target === undefined ? specifier : source, target };
+      });
     const packages = modules
       .map(({ specifier }) => specifier)
       .filter((name) => !localSpecifier.test(name) && !isBuiltin(name) && !provided.test(name));

@@ -1,7 +1,8 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { type ResolveFnOutput, registerHooks } from 'node:module';
 import { fileURLToPath } from 'node:url';
 import { isEsModule } from './references.ts';
+import { typeScriptSource } from './resolution.ts';
 
 /** Packages that Hayate provides. A program can import them from any directory. */
 export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;
@@ -12,8 +13,8 @@ const layersEntry = new URL('../engine/tfjs/layers/register.ts', import.meta.url
 let registered = false;
 
 /**
- * Registers a hook on this thread so that programs can import the provided packages without installing them, and can
- * use ES module syntax in any package.
+ * Registers a hook on this thread so that programs can import the provided packages without installing them, can
+ * use ES module syntax in any package, and can import a TypeScript file by the name of its compiled form.
  */
 export function provideToPrograms(): void {
   if (registered) return;
@@ -26,6 +27,9 @@ export function provideToPrograms(): void {
       try {
         return asModule(next(specifier, context));
       } catch (error) {
+        const source = typeScriptSource(specifier);
+        const url = source === specifier ? null : URL.parse(source, context.parentURL);
+        if (url !== null && existsSync(url)) return asModule(next(source, context));
         if (!provided.test(specifier) || context.parentURL === import.meta.url) throw error;
         return { url: import.meta.resolve(specifier), shortCircuit: true };
       }

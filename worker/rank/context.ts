@@ -42,6 +42,9 @@ export const times = {
   rootCauseTimeoutMs: 700,
   /** How long rank 0 waits at the end, so that its last message reaches all members. */
   flushMs: 500,
+  /** How long rank 0 waits for the program's callbacks after training, and before it recovers or exits early. */
+  callbacksFinishedMs: 30_000,
+  callbacksInterruptedMs: 1000,
   /** The end of the pod's grace period that is reserved for writing the termination message. */
   exitMs: 2000,
 };

@@ -1,4 +1,4 @@
-import { defineTraining, type Tensor } from 'hayate';
+import { applyLayers, defineTraining, type SymbolicTensor, type Tensor } from 'hayate';
 import { noise, randomInt, samples } from '../samples.ts';
 
 const topics = 10;
@@ -23,10 +23,10 @@ export default defineTraining({
     }
     const image = tf.input({ shape: [12], name: 'image' });
     const text = tf.input({ shape: [5], name: 'text' });
-    const words = tf.layers.embedding({ inputDim: topics, outputDim: 6 }).apply(text);
-    const dense = (x: unknown) => tf.layers.dense({ units: 8 }).apply(x as typeof text);
-    const both = [dense(image), dense(tf.layers.lstm({ units: 8 }).apply(words))];
-    return tf.model({ inputs: [image, text], outputs: new Similarity({}).apply(both as never) as typeof text });
+    const words = applyLayers(text, tf.layers.embedding({ inputDim: topics, outputDim: 6 }));
+    const dense = (x: SymbolicTensor) => applyLayers(x, tf.layers.dense({ units: 8 }));
+    const both = [dense(image), applyLayers(words, tf.layers.lstm({ units: 8 }), dense)];
+    return tf.model({ inputs: [image, text], outputs: applyLayers(both, new Similarity({})) });
   },
   loss: (tf, _none: undefined, scores: Tensor) => {
     const own = tf.eye(scores.shape[0]);

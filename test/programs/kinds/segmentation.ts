@@ -1,4 +1,4 @@
-import { defineTraining, type Tensor } from 'hayate';
+import { applyLayers, defineTraining, type SymbolicTensor, type Tensor } from 'hayate';
 import { noise, samples } from '../samples.ts';
 
 const side = 8;
@@ -6,21 +6,20 @@ const side = 8;
 /** Segments a disc with a small U-Net that uses batch normalization and a cross-entropy plus Dice loss. */
 export default defineTraining({
   model: (tf) => {
-    type Value = ReturnType<typeof tf.input>;
-    const block = (x: Value, filters: number): Value => {
+    const block = (x: SymbolicTensor, filters: number) => {
       const convolution = tf.layers.conv2d({ filters, kernelSize: 3, padding: 'same', useBias: false });
-      return tf.layers.reLU().apply(tf.layers.batchNormalization().apply(convolution.apply(x))) as Value;
+      return applyLayers(x, convolution, tf.layers.batchNormalization(), tf.layers.reLU());
     };
-    const half = (x: Value) => tf.layers.maxPooling2d({ poolSize: 2 }).apply(x) as Value;
-    const twice = (x: Value, skipped: Value, filters: number) => {
-      const larger = tf.layers.conv2dTranspose({ filters, kernelSize: 2, strides: 2, padding: 'same' }).apply(x);
-      return block(tf.layers.concatenate().apply([larger as Value, skipped]) as Value, filters);
+    const half = (x: SymbolicTensor) => applyLayers(x, tf.layers.maxPooling2d({ poolSize: 2 }));
+    const twice = (x: SymbolicTensor, skipped: SymbolicTensor, filters: number) => {
+      const larger = applyLayers(x, tf.layers.conv2dTranspose({ filters, kernelSize: 2, strides: 2, padding: 'same' }));
+      return block(applyLayers([larger, skipped], tf.layers.concatenate()), filters);
     };
     const image = tf.input({ shape: [side, side, 1] });
     const fine = block(image, 4);
     const coarse = block(half(fine), 8);
     const up = twice(twice(block(half(coarse), 16), coarse, 8), fine, 4);
-    const mask = tf.layers.conv2d({ filters: 1, kernelSize: 1 }).apply(up) as Value;
+    const mask = applyLayers(up, tf.layers.conv2d({ filters: 1, kernelSize: 1 }));
     return tf.model({ inputs: image, outputs: mask });
   },
   loss: (tf, mask: Tensor, scores: Tensor) => {
@@ -36,6 +35,6 @@ export default defineTraining({
       const y = Array.from({ length: side * side }, (_, at) =>
         Number(Math.hypot(Math.floor(at / side) - row, (at % side) - column) < radius),
       );
-      return { x: noise(random, side * side).map((value, at) => 0.5 * value + (y[at] as number)), y };
+      return { x: noise(random, side * side).map((value, at) => 0.5 * value + y[at]!), y };
     }),
 });

@@ -1,4 +1,4 @@
-import { defineTraining, type Tensor } from 'hayate';
+import { applyLayers, defineTraining, type Tensor } from 'hayate';
 import { image, randomInt, samples } from '../samples.ts';
 
 const pixels = 64;
@@ -26,7 +26,7 @@ export default defineTraining({
     const original = tf.input({ shape: [pixels] });
     return tf.model({
       inputs: original,
-      outputs: new Decoder({}).apply(encoder.apply(original)) as typeof original,
+      outputs: applyLayers(original, encoder, new Decoder({})),
     });
   },
   loss: 'meanSquaredError',

@@ -1,4 +1,4 @@
-import { defineTraining, type Tensor } from 'hayate';
+import { applyLayers, defineTraining, type SymbolicTensor, type Tensor } from 'hayate';
 import { randomInt, samples } from '../samples.ts';
 
 const [length, words, width, heads] = [8, 12, 8, 2];
@@ -6,7 +6,6 @@ const [length, words, width, heads] = [8, 12, 8, 2];
 /** Topic classification with a Transformer encoder that masks padding (token 0). */
 export default defineTraining({
   model: (tf) => {
-    type Value = ReturnType<typeof tf.input>;
     class Positions extends tf.layers.Layer {
       static className = 'Positions';
       override supportsMasking = true;
@@ -38,18 +37,17 @@ export default defineTraining({
         return [batch, steps, width];
       }
     }
-    const normal = (x: Value) => tf.layers.layerNormalization().apply(x) as Value;
-    const dense = (units: number, x: Value, activation?: 'gelu') =>
-      tf.layers.dense({ units, ...(activation && { activation }) }).apply(x) as Value;
-    const sum = (...both: Value[]) => tf.layers.add().apply(both) as Value;
+    const normal = () => tf.layers.layerNormalization();
+    const dense = (units: number, activation?: 'gelu') => tf.layers.dense({ units, ...(activation && { activation }) });
+    const sum = (...both: SymbolicTensor[]) => applyLayers(both, tf.layers.add());
     const text = tf.input({ shape: [length], dtype: 'int32' });
-    const embedded = tf.layers.embedding({ inputDim: words, outputDim: width, maskZero: true }).apply(text);
-    let x = new Positions({}).apply(embedded) as Value;
+    const embedding = tf.layers.embedding({ inputDim: words, outputDim: width, maskZero: true });
+    let x = applyLayers(text, embedding, new Positions({}));
     for (let block = 0; block < 2; block++) {
-      x = sum(x, dense(width, new SelfAttention({}).apply(dense(3 * width, normal(x))) as Value));
-      x = sum(x, dense(width, dense(2 * width, normal(x), 'gelu')));
+      x = sum(x, applyLayers(x, normal(), dense(3 * width), new SelfAttention({}), dense(width)));
+      x = sum(x, applyLayers(x, normal(), dense(2 * width, 'gelu'), dense(width)));
     }
-    const topic = dense(3, tf.layers.globalAveragePooling1d({}).apply(normal(x)) as Value);
+    const topic = applyLayers(x, normal(), tf.layers.globalAveragePooling1d({}), dense(3));
     return tf.model({ inputs: text, outputs: topic });
   },
   loss: { fn: 'sparseSoftmaxCrossEntropy', labelSmoothing: 0.1 },

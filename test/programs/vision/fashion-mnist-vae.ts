@@ -1,4 +1,4 @@
-import { defineTraining, type Tensor } from 'hayate';
+import { applyLayers, defineTraining, type Tensor } from 'hayate';
 import { image, randomInt, samples } from '../samples.ts';
 
 const [pixels, latent] = [64, 2];
@@ -20,17 +20,17 @@ export default defineTraining({
       }
     }
     const original = tf.input({ shape: [pixels] });
-    const hidden = tf.layers.dense({ units: 32, activation: 'relu' }).apply(original);
-    const mean = tf.layers.dense({ units: latent }).apply(hidden);
-    const logVariance = tf.layers.dense({ units: latent }).apply(hidden);
+    const hidden = applyLayers(original, tf.layers.dense({ units: 32, activation: 'relu' }));
+    const mean = applyLayers(hidden, tf.layers.dense({ units: latent }));
+    const logVariance = applyLayers(hidden, tf.layers.dense({ units: latent }));
     const decoder = tf.sequential({
       layers: [
         tf.layers.dense({ inputShape: [latent], units: 32, activation: 'relu' }),
         tf.layers.dense({ units: pixels, activation: 'sigmoid' }),
       ],
     });
-    const decoded = decoder.apply(new Sampled().apply([mean, logVariance] as never));
-    return tf.model({ inputs: original, outputs: [decoded, mean, logVariance] as (typeof original)[] });
+    const decoded = applyLayers([mean, logVariance], new Sampled(), decoder);
+    return tf.model({ inputs: original, outputs: [decoded, mean, logVariance] });
   },
   loss: (tf, original: Tensor, [decoded, mean, logVariance]: [Tensor, Tensor, Tensor]) => {
     const difference = tf.mul(tf.losses.meanSquaredError(original, decoded), pixels);

@@ -18,10 +18,10 @@ export default defineTraining({
         return [batch, 10];
       }
       override call(inputs: unknown) {
-        const x = tf.reshape([inputs].flat()[0] as ReturnType<typeof tf.zeros>, [-1, 28, 28, 1]);
-        const found = tf.relu(tf.conv2d(x as never, this.#filters?.read() as never, 1, 'same'));
+        const x = [inputs].flat()[0] as ReturnType<typeof tf.zeros>;
+        const found = tf.relu(tf.conv2d(x.as4D(-1, 28, 28, 1), this.#filters!.read().as4D(5, 5, 1, 8), 1, 'same'));
         const pooled = tf.maxPool(found, 4, 4, 'same');
-        return tf.matMul(tf.reshape(pooled, [-1, 7 * 7 * 8]), this.#matrix?.read() as never);
+        return tf.matMul(tf.reshape(pooled, [-1, 7 * 7 * 8]), this.#matrix!.read());
       }
     }
     return tf.sequential({ layers: [tf.layers.inputLayer({ inputShape: [784] }), new Network()] });

@@ -1,4 +1,4 @@
-import { defineTraining } from 'hayate';
+import { applyLayers, defineTraining } from 'hayate';
 import { noise, randomInt, samples } from '../samples.ts';
 
 /**
@@ -22,13 +22,13 @@ export default defineTraining({
         tf.layers.dense({ units: 5 }),
       ],
     });
-    return tf.model({ inputs: base.inputs, outputs: head.apply(base.outputs[0] as never) as never });
+    return tf.model({ inputs: base.inputs, outputs: applyLayers(base.outputs, head) });
   },
   loss: (tf, y, prediction) => {
     const [kind, box] = tf.split(y, [1, 4], 1);
     const [foundKind, foundBox] = tf.split(prediction, [1, 4], 1);
-    const ofKind = tf.losses.sigmoidCrossEntropy(kind as never, foundKind as never);
-    return tf.add(tf.mul(ofKind, 10), tf.losses.meanSquaredError(box as never, foundBox as never));
+    const ofKind = tf.losses.sigmoidCrossEntropy(kind!, foundKind!);
+    return tf.add(tf.mul(ofKind, 10), tf.losses.meanSquaredError(box!, foundBox!));
   },
   optimizer: () => ({ kind: 'rmsprop', learningRate: 0.001 }),
   data: (context) =>

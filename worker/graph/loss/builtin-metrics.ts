@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { MetricName } from '../../program/define.ts';
-import { type BuiltinLoss, builtinLoss, isLossName } from '../../program/loss-names.ts';
+import { type BuiltinLoss, builtinLoss, isLossName, isRegressionLoss } from '../../program/loss-names.ts';
 import { GraphError } from '../graph-error.ts';
 import { fusedLoss, oneHot } from './loss.ts';
 import { type Mask, masked, maskedLabels, maskIgnored } from './masks.ts';
@@ -17,6 +17,7 @@ export interface MetricInput {
   /** The loss for which this output is trained. */
   term: Term | undefined;
   endsWithSigmoid: boolean;
+  endsWithSoftmax: boolean;
   /** Returns logits for a cross-entropy loss, otherwise the prediction. */
   scoreFor: (loss: BuiltinLoss) => Tensor;
 }
@@ -36,6 +37,10 @@ export function builtinMetric(metric: MetricName, given: MetricInput): Statistic
   const input = withoutIgnoredLabels(given);
   const [samples = 1] = input.prediction.shape;
   if (isLossName(metric)) return meanStatistics(meanLoss(builtinLoss(metric), input), samples);
+  if (isRegressionLoss(input.term?.fn) && !input.endsWithSigmoid && !input.endsWithSoftmax) {
+    const why = `validation.metrics has ${metric}, which needs classes, but ${String(input.term?.fn)} without a final sigmoid or softmax is a regression`;
+    throw new GraphError('unsupported', `${why}; use meanAbsoluteError, or with several outputs, a list for each`);
+  }
   if (isTop(metric)) return meanStatistics([maskedMean(isInTopK(metric, input), input.mask)], samples);
   switch (metric) {
     case 'accuracy':
@@ -98,7 +103,7 @@ function isBinary(input: MetricInput): boolean {
 /** Whether each prediction is correct: by argmax for multiclass outputs, by threshold for binary ones. */
 function isCorrect(input: MetricInput): Tensor {
   if (!isBinary(input)) return tf.equal(tf.argMax(input.prediction, -1), labelsOf(input));
-  // As in Keras, a target other than 0 or 1, such as a regression target, never matches.
+  // As in Keras, a target other than 0 or 1 never matches.
   return tf.equal(isHinge(input) ? actualPositives(input) : float(input.y), predictedPositives(input));
 }
 

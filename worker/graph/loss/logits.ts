@@ -79,8 +79,9 @@ function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fr
   );
 }
 
-export function endsWithSigmoid(recording: Recording, prediction: Tensor): boolean {
-  return originsOf(recording).get(recording.valueOf(prediction)) === 'Sigmoid';
+export function finalActivation(recording: Recording, prediction: Tensor) {
+  const origin = originsOf(recording).get(recording.valueOf(prediction));
+  return { endsWithSigmoid: origin === 'Sigmoid', endsWithSoftmax: origin === 'Softmax' };
 }
 
 function originsOf(recording: Recording): Map<ValueId, Origin> {

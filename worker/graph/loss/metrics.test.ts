@@ -107,16 +107,18 @@ describe('metrics', () => {
     near(await measured(program('hinge', ['accuracy']), [[2, { x, y: signs }]]), { accuracy: 4 / 6 });
   });
 
-  it('have accuracy 0 for regression targets, as in Keras, but handle binary targets with any loss', async () => {
-    const ofOne = (y: Float32Array) => {
+  it('refuse classes for a regression, but not for probabilities that are trained with its loss', async () => {
+    const ending = (activation: 'linear' | 'sigmoid' | 'softmax', metric: 'accuracy' | 'auc' = 'accuracy') => {
       const subject: TrainingProgram = {
-        ...program('meanSquaredError', ['accuracy']),
-        model: (own) => own.sequential({ layers: [own.layers.activation({ activation: 'linear', inputShape: [1] })] }),
+        ...program('mse', [metric]),
+        model: (own) => own.sequential({ layers: [own.layers.activation({ activation, inputShape: [3] })] }),
       };
-      return measured(subject, [[3, { x: Float32Array.of(140, 0.2, 0.9), y }]]);
+      return measured(subject, [[1, { x: Float32Array.of(140, -0.2, 0.9), y: Float32Array.of(1, 0, 0) }]]);
     };
-    near(await ofOne(Float32Array.of(139, 250, 80)), { accuracy: 0 });
-    near(await ofOne(Float32Array.of(1, 0, 0)), { accuracy: 2 / 3 });
+    await assert.rejects(ending('linear'), /has accuracy, .* is a regression; use meanAbsoluteError/);
+    await assert.rejects(ending('linear', 'auc'), /has auc, .* is a regression/);
+    near(await ending('sigmoid'), { accuracy: 2 / 3 });
+    near(await ending('softmax'), { accuracy: 1 });
   });
 
   it('may be custom functions of the prediction', async () => {

@@ -56,7 +56,11 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
   const targets: Target[] = [];
   const terms = settingsOf(loss, outputs).map(({ output, settings }): Term => {
     const { name, shape } = outputs[output] as Output;
-    const feed = { part: 'y', name: outputs.length === 1 ? 'y' : name } as const;
+    const feed = {
+      part: 'y',
+      name: outputs.length === 1 ? 'y' : name,
+      ...(isList(loss) && { index: output }),
+    } as const;
     const data = example === undefined ? undefined : dataOf(example, feed);
     if (typeof settings.fn === 'function' && example !== undefined && data === undefined)
       return { ...settings, output, y: undefined };
@@ -90,21 +94,25 @@ export function targetForLoss(loss: BuiltinLoss, prediction: readonly number[]):
 }
 
 /** The data of a batch for a feed. Undefined if it is missing. */
-export function dataOf(batch: Batch, { part, name }: Pick<Feed, 'part' | 'name'>): BatchData | undefined {
-  const data = batch[part];
-  return isRecord(data) ? data[name] : data;
+export function dataOf(
+  batch: Batch,
+  { part, name, index }: Pick<Feed, 'part' | 'name' | 'index'>,
+): BatchData | undefined {
+  const data = batch[part] as Batch['x'] | undefined;
+  return isRecord(data) ? (data[name] ?? (index === undefined ? undefined : data[index])) : data;
 }
 
-type Data = Batch['y'];
-
-const isRecord = (data: Data): data is Readonly<Record<string, BatchData>> =>
+/** A list is read like a record whose keys are its indices. */
+const isRecord = (data: unknown): data is Readonly<Record<string, BatchData>> =>
   data !== undefined && !ArrayBuffer.isView(data);
 
 function targetsOfAll(outputs: readonly Output[], example: Batch | undefined): Target[] {
   const shapes = outputs.map(({ shape }) => shape);
   const samples = shapes[0]?.[0] ?? 0;
   if (example !== undefined && example.y === undefined) return [];
-  const given = isRecord(example?.y) ? Object.entries(example.y) : [['y', example?.y] as const];
+  const given = isRecord(example?.y)
+    ? Object.entries(example.y)
+    : [['y', example?.y as BatchData | undefined] as const];
   return given.map(([name, data]) => ({ part: 'y', name, ...targetForData(name, data, samples, shapes) }));
 }
 

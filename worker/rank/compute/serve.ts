@@ -170,6 +170,7 @@ class Compute {
       ...built,
       ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
       identity: await identify(config, compiled, fingerprint),
+      hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
       ...(config.rank === 0 && rank0Info(compiled, built)),

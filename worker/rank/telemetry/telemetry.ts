@@ -18,14 +18,17 @@ import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
 import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
+import type { MetricsReport } from '../../program/callbacks.ts';
+import { programDirectory } from '../../program/directory.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
 import { storageError } from '../../storage/storage-error.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
+import { CallbackRunner } from '../callbacks/runner.ts';
 import { overdueAfterMs, watchWrite } from '../checkpoint-watchdog.ts';
 import type { Finished } from '../compute-link.ts';
-import type { Context } from '../context.ts';
+import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { jobStorage } from '../job-storage.ts';
 import { checkpointDirectory } from '../restore.ts';
@@ -70,6 +73,7 @@ export class Telemetry {
   #lostPeer: WorkerReport['lostPeer'];
   /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
+  #callbacks: CallbackRunner | undefined;
 
   constructor(context: Context) {
     this.#context = context;
@@ -111,9 +115,9 @@ export class Telemetry {
     };
   }
 
-  /** Flushes the TensorBoard logs. */
+  /** Flushes the TensorBoard logs and the callbacks. */
   async close(): Promise<void> {
-    await this.#board?.close();
+    await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
   }
 
   /** Marks the worker unready, and names the lost rank to the operator. */
@@ -217,7 +221,25 @@ export class Telemetry {
     this.#tokenizedRows = undefined;
     this.#ready = true;
     this.#compilation.trainingStarted();
-    if (this.#run.rank === 0 && step < this.#run.totalSteps) this.#board = this.#openBoard(step);
+    if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
+    this.#board = this.#openBoard(step);
+    if (built.hasCallbacks) this.#callbacks = this.#openCallbacks();
+  }
+
+  #openCallbacks(): CallbackRunner {
+    const { config, log } = this.#context;
+    const { program, seed, parameters } = config.training;
+    const { name, namespace, uid } = config.job;
+    const context = { parameters, job: { name, namespace, uid } };
+    const directory = programDirectory(process.env, process.cwd());
+    return new CallbackRunner({ program, directory, seed, context }, (message) => {
+      log.warn(message);
+      this.recordWarning({ reason: 'CallbackFailed', message });
+    });
+  }
+
+  #callBack(kind: MetricsReport['kind'], step: number, metrics: MetricsReport['metrics']): void {
+    this.#callbacks?.report({ kind, step, timeMs: this.#context.now().getTime(), metrics });
   }
 
   #openBoard(step: number): TensorBoardRun {
@@ -241,6 +263,13 @@ export class Telemetry {
     const { built } = this.#run;
     if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
     this.#board?.stepped(step);
+    const { loss, learningRate, gradientNorm, seconds } = step;
+    this.#callBack('step', step.step, {
+      ...(loss !== undefined && { loss }),
+      ...(gradientNorm !== undefined && { gradientNorm }),
+      learningRate,
+      samplesPerSecond: this.#context.config.training.globalBatchSize / Math.max(seconds, 1e-9),
+    });
   }
 
   /** Adds a profiled step of rank 0 to the timeline. */
@@ -297,6 +326,7 @@ export class Telemetry {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#metrics.validated(result);
     this.#board?.validated(result);
+    this.#callBack('validation', result.step, result.metrics);
   }
 
   generated({ step, samples }: { step: number; samples: Completion[] }): void {
@@ -331,6 +361,7 @@ export class Telemetry {
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
+    await this.#callbacks?.end('finished', times.callbacksFinishedMs);
     const bytesByCollective = await this.#bytesByCollective();
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);

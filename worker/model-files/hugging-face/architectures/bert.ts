@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { classTokenPooling } from '../../../program/layers.ts';
+import { applyLayers, classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
 import { encoderConfig } from './encoder-config.ts';
-import { type Layer, type Modules, type Node, sequential } from './modules.ts';
+import { type Layer, type Modules, type Node } from './modules.ts';
 
 const schema = z.object({
   vocab_size: size.default(30_522),
@@ -32,8 +32,8 @@ export const bert = defineArchitecture({
     const [ids, mask, typeIds] = [input('input_ids'), input('attention_mask'), input('token_type_ids')];
     const words = nn.embedding('bert.embeddings.word_embeddings', config.vocab_size, hidden_size);
     const types = nn.embedding('bert.embeddings.token_type_embeddings', config.type_vocab_size, hidden_size);
-    let x = sequential(
-      nn.add(sequential(ids, words), sequential(typeIds, types)),
+    let x = applyLayers(
+      nn.add(applyLayers(ids, words), applyLayers(typeIds, types)),
       nn.positionEmbedding('bert.embeddings.position_embeddings', maxLength),
       nn.layerNorm('bert.embeddings.LayerNorm', config.layer_norm_eps),
       nn.dropout(config.hidden_dropout_prob),
@@ -41,14 +41,14 @@ export const bert = defineArchitecture({
     for (let layer = 0; layer < config.num_hidden_layers; layer++)
       x = encoderLayer(nn, config, `bert.encoder.layer.${layer}`, [x, mask]);
     const head = numLabels === undefined ? maskedLmHead(nn, config, words) : classifier(nn, config, numLabels);
-    return { inputs: [ids, mask, typeIds], outputs: sequential(x, ...head) };
+    return { inputs: [ids, mask, typeIds], outputs: applyLayers(x, ...head) };
   },
 });
 
 function encoderLayer(nn: Modules, config: Config, at: string, [x, mask]: [Node, Node]): Node {
   const addAndNormalize = (name: string, input: Node, output: Node) =>
-    sequential(
-      nn.add(input, sequential(output, nn.dropout(config.hidden_dropout_prob))),
+    applyLayers(
+      nn.add(input, applyLayers(output, nn.dropout(config.hidden_dropout_prob))),
       nn.layerNorm(`${at}.${name}.LayerNorm`, config.layer_norm_eps),
     );
   const attention = nn.attention(`${at}.attention`, {
@@ -57,8 +57,8 @@ function encoderLayer(nn: Modules, config: Config, at: string, [x, mask]: [Node,
     headDim: config.hidden_size / config.num_attention_heads,
     dropout: config.attention_probs_dropout_prob,
   });
-  const attended = addAndNormalize('attention.output', x, sequential([x, mask], attention));
-  const output = sequential(
+  const attended = addAndNormalize('attention.output', x, applyLayers([x, mask], attention));
+  const output = applyLayers(
     attended,
     nn.linear(`${at}.intermediate.dense`, config.intermediate_size),
     nn.activation(config.hidden_act),

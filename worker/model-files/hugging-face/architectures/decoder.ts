@@ -1,14 +1,7 @@
 import { z } from 'zod';
+import { applyLayers } from '../../../program/layers.ts';
 import { depth, only, positive, probability, size, type Task, width } from './architecture.ts';
-import {
-  type Activation,
-  activation,
-  type Layer,
-  type Module,
-  type Modules,
-  type Node,
-  sequential,
-} from './modules.ts';
+import { type Activation, activation, type Layer, type Module, type Modules, type Node } from './modules.ts';
 import { type RopeParameters, ropeOf, ropeParameters } from './rope.ts';
 
 /** The settings that all decoders have, with the defaults of Llama. */
@@ -79,7 +72,7 @@ export function decoder(nn: Modules, config: DecoderConfig, task: Task, blocks: 
   const inputs = nn.tf.input({ name: 'input_ids', shape, dtype: 'int32' });
   const embedding = nn.embedding('model.embed_tokens', vocab_size, hidden_size);
 
-  let x = sequential(inputs, embedding, ...afterEmbedding);
+  let x = applyLayers(inputs, embedding, ...afterEmbedding);
   for (let layer = 0; layer < config.num_hidden_layers; layer++) {
     const at = `model.layers.${layer}`;
     const residual = (input: Node, branch: Module, { before, after }: (typeof normNames)['mlp']) =>
@@ -90,7 +83,7 @@ export function decoder(nn: Modules, config: DecoderConfig, task: Task, blocks: 
   const head = config.tie_word_embeddings
     ? nn.tiedHead('lm_head', embedding)
     : nn.linear('lm_head', vocab_size, { useBias: false });
-  return { inputs, outputs: sequential(x, norm('model.norm'), head) };
+  return { inputs, outputs: applyLayers(x, norm('model.norm'), head) };
 }
 
 function attention(nn: Modules, config: DecoderConfig, name: string, block: AttentionBlock = {}): Module {
@@ -124,8 +117,8 @@ function gatedMlp(nn: Modules, config: DecoderConfig, name: string, block: Block
   const { activation: gating = config.hidden_act, useBias = false } = block;
   const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias });
   return (x) => {
-    const gate = sequential(x, linear('gate_proj', config.intermediate_size), nn.activation(gating));
-    const up = sequential(x, linear('up_proj', config.intermediate_size));
-    return sequential([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
+    const gate = applyLayers(x, linear('gate_proj', config.intermediate_size), nn.activation(gating));
+    const up = applyLayers(x, linear('up_proj', config.intermediate_size));
+    return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
   };
 }

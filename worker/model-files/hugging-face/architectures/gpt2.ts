@@ -1,6 +1,7 @@
 import { z } from 'zod';
+import { applyLayers } from '../../../program/layers.ts';
 import { defineArchitecture, depth, only, probability, size, width } from './architecture.ts';
-import { activation, sequential } from './modules.ts';
+import { activation } from './modules.ts';
 
 /** GPT-2 (Radford et al., 2019). */
 export const gpt2 = defineArchitecture({
@@ -32,7 +33,7 @@ export const gpt2 = defineArchitecture({
     const embedding = nn.embedding('transformer.wte', config.vocab_size, n_embd);
     const positions = nn.positionEmbedding('transformer.wpe', n_positions);
 
-    let x = sequential(inputs, embedding, positions, nn.dropout(config.embd_pdrop));
+    let x = applyLayers(inputs, embedding, positions, nn.dropout(config.embd_pdrop));
     for (let layer = 0; layer < config.n_layer; layer++) {
       const at = `transformer.h.${layer}`;
       const attention = nn.attention(`${at}.attn`, {
@@ -53,7 +54,7 @@ export const gpt2 = defineArchitecture({
         nn.dropout(config.resid_pdrop),
       );
     }
-    const outputs = sequential(x, nn.layerNorm('transformer.ln_f', epsilon), nn.tiedHead('lm_head', embedding));
+    const outputs = applyLayers(x, nn.layerNorm('transformer.ln_f', epsilon), nn.tiedHead('lm_head', embedding));
     return { inputs, outputs };
   },
 });

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import type { LayersModel, Tf } from '../../../engine/tf.ts';
 import {
+  applyLayers,
   classToken,
   loraDense,
   loraEmbedding,
@@ -52,12 +53,6 @@ interface ModuleOptions {
 
 /** A layer, or a function that also gives one other inputs. */
 export type Module = Layer | ((x: Node) => Node);
-
-/** Applies layers in order, like `nn.Sequential`. */
-export function sequential(input: Node | Node[], ...layers: Module[]): Node {
-  const apply = (x: Node | Node[], layer: Module) => (typeof layer === 'function' ? layer(x as Node) : layer.apply(x));
-  return layers.reduce((x, layer) => apply(x, layer) as Node, input) as Node;
-}
 
 /**
  * The counterparts of `torch.nn` modules. Each method creates a public layer with the name of the PyTorch module, and
@@ -134,7 +129,7 @@ export class Modules {
     const adapters = lora && { lora: { ...lora.options, targets } };
     const settings = { ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer };
     if (positions === undefined) return multiHeadAttention(settings);
-    return (x) => sequential([x, positions], multiHeadAttention({ ...settings, packed: true }));
+    return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true }));
   }
 
   embedding(name: string, inputDim: number, outputDim: number): Layer {
@@ -154,7 +149,7 @@ export class Modules {
   positionEmbedding(name: string, maxLength?: number): Module {
     const { positions } = this.#options;
     if (positions !== undefined && maxLength !== undefined)
-      return (x) => this.add(x, sequential(positions, this.embedding(name, maxLength, x.shape.at(-1)!)));
+      return (x) => this.add(x, applyLayers(positions, this.embedding(name, maxLength, x.shape.at(-1)!)));
     if (maxLength !== undefined) this.#map(name, { embeddings: 'weight' });
     else this.weights.push({ name: `${name}/embeddings`, keys: [name], layout: 'batched', role: 'backbone' });
     const options = { initializer: this.#initializer, trainable: this.#trainable };
@@ -203,12 +198,12 @@ export class Modules {
   }
 
   add(...terms: Node[]): Node {
-    return sequential(terms, this.tf.layers.add());
+    return applyLayers(terms, this.tf.layers.add());
   }
 
   /** Returns `x + layers(x)`. */
   residual(x: Node, ...layers: Module[]): Node {
-    return this.add(x, sequential(x, ...layers));
+    return this.add(x, applyLayers(x, ...layers));
   }
 
   get #trainable(): boolean {

@@ -1,6 +1,7 @@
 import { z } from 'zod';
+import { applyLayers } from '../../../program/layers.ts';
 import { defineArchitecture, only, size } from './architecture.ts';
-import { type Layer, type Modules, type Node, sequential } from './modules.ts';
+import { type Layer, type Modules, type Node } from './modules.ts';
 
 const schema = z
   .object({
@@ -35,7 +36,7 @@ export const resnet = defineArchitecture({
     const { layers } = nn.tf;
     const { image_size, layer_type: type } = config;
     const inputs = nn.tf.input({ name: 'pixel_values', shape: [image_size, image_size, config.num_channels] });
-    let x = sequential(
+    let x = applyLayers(
       inputs,
       ...convLayer(nn, 'resnet.embedder.embedder', [config.embedding_size, 7, 2]),
       layers.reLU(),
@@ -49,7 +50,7 @@ export const resnet = defineArchitecture({
         x = residualBlock(nn, `resnet.encoder.stages.${stage}.layers.${block}`, x, { type, channels, strides });
       }
     }
-    return { inputs, outputs: sequential(x, layers.globalAveragePooling2d({}), nn.head('classifier.1', numLabels)) };
+    return { inputs, outputs: applyLayers(x, layers.globalAveragePooling2d({}), nn.head('classifier.1', numLabels)) };
   },
 });
 
@@ -71,7 +72,7 @@ function residualBlock(nn: Modules, at: string, x: Node, { type, channels, strid
       : [conv(0, reduced, 1, 1), relu(), conv(1, reduced, 3, strides), relu(), conv(2, channels, 1, 1)];
   const isIdentity = strides === 1 && x.shape.at(-1) === channels;
   const shortcut = isIdentity ? [] : convLayer(nn, `${at}.shortcut`, [channels, 1, strides]);
-  return sequential(nn.add(sequential(x, ...branch.flat()), sequential(x, ...shortcut)), relu());
+  return applyLayers(nn.add(applyLayers(x, ...branch.flat()), applyLayers(x, ...shortcut)), relu());
 }
 
 function convLayer(nn: Modules, at: string, [filters, kernelSize, strides]: Convolution): Layer[] {

@@ -1,8 +1,7 @@
 import { z } from 'zod';
-import { classTokenPooling } from '../../../program/layers.ts';
+import { applyLayers, classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
 import { encoderConfig } from './encoder-config.ts';
-import { sequential } from './modules.ts';
 
 const savedNames = {
   'vit.layers': 'vit.encoder.layer',
@@ -35,7 +34,7 @@ export const vit = defineArchitecture({
     const { image_size, patch_size, hidden_size, layer_norm_eps: epsilon, hidden_dropout_prob: dropout } = config;
     const inputs = nn.tf.input({ name: 'pixel_values', shape: [image_size, image_size, config.num_channels] });
     const patches = { filters: hidden_size, kernelSize: patch_size, strides: patch_size };
-    let x = sequential(
+    let x = applyLayers(
       inputs,
       nn.conv2d('vit.embeddings.patch_embeddings.projection', patches),
       nn.tf.layers.reshape({ targetShape: [Math.floor(image_size / patch_size) ** 2, hidden_size] }),
@@ -62,6 +61,6 @@ export const vit = defineArchitecture({
       );
     }
     const head = [nn.layerNorm('vit.layernorm', epsilon), classTokenPooling(), nn.head('classifier', numLabels)];
-    return { inputs, outputs: sequential(x, ...head) };
+    return { inputs, outputs: applyLayers(x, ...head) };
   },
 });

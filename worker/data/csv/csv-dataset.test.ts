@@ -1,0 +1,91 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { checkMetadata, checkSameEncoding } from '../dataset-info.ts';
+import { randomSplit } from '../random-split.ts';
+import { type CsvDataset, csvDataset } from './csv-dataset.ts';
+
+describe('csvDataset', () => {
+  let directory: string;
+  before(() => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-csv-'));
+  });
+  after(() => rmSync(directory, { recursive: true }));
+
+  const options = { numeric: ['area'], categorical: ['city'], target: 'price' };
+  const read = (rows: string, columns: Parameters<typeof csvDataset>[1] = options) => {
+    const file = path.join(directory, 'houses.csv');
+    writeFileSync(file, `\ufeffarea,city,price\r\n${rows.replaceAll('\n', '\r\n')}`);
+    return csvDataset(file, columns);
+  };
+  const samplesOf = ({ numSamples, getItem }: CsvDataset) =>
+    Array.fromAsync({ length: numSamples }, async (_, index) => {
+      const { x, y } = await getItem(index, Math.random);
+      return [...(x as Float32Array), ...(y as Float32Array)];
+    });
+  const two = '10,"Paris, TX",100\n30,Lyon,500\n';
+
+  it('standardizes numbers and one-hot encodes sorted categories', async () => {
+    const dataset = await read(two);
+    assert.equal(dataset.numFeatures, 3);
+    assert.deepEqual(await samplesOf(dataset), [
+      [-1, 0, 1, 100],
+      [1, 1, 0, 500],
+    ]);
+    const scaled = await read(two, { numeric: ['area'], target: 'price', targetType: 'standardized' });
+    assert.deepEqual(await samplesOf(scaled), [
+      [-1, -1],
+      [1, 1],
+    ]);
+  });
+
+  it('keeps its classes and its encoding when it is split', async () => {
+    const dataset = await read(two, { numeric: ['area'], target: 'city', targetType: 'class' });
+    assert.deepEqual(await samplesOf(dataset), [
+      [-1, 1],
+      [1, 0],
+    ]);
+    const [{ classes, metadata }] = randomSplit(dataset, [1, 1]);
+    assert.deepEqual([classes, metadata], [['Lyon', 'Paris, TX'], dataset.metadata]);
+  });
+
+  it('fills empty cells only on request, and leaves a constant column finite', async () => {
+    const rows = '5,Lyon,1\n,Lyon,2\n';
+    await assert.rejects(read(rows), /houses\.csv \(line 3\): column area is empty; .*missing: 'mean'/);
+    assert.deepEqual(await samplesOf(await read(rows, { ...options, missing: 'mean' })), [
+      [0, 1, 1],
+      [0, 1, 2],
+    ]);
+    await assert.rejects(read('5,Lyon,\n', { ...options, missing: 'mean' }), /column price is empty/);
+  });
+
+  it('names the line and the column of what it cannot use', async () => {
+    await assert.rejects(read(`${two}NaN,Lyon,1\n`), /line 4\): column area has 'NaN', which is not a finite number/);
+    await assert.rejects(
+      read(two, { ...options, target: 'Price' }),
+      /no column Price; the columns are area, city, price/,
+    );
+    await assert.rejects(read(two, { ...options, target: 'area' }), /the column area twice/);
+    await assert.rejects(read(`${two}1,Lyon\n`), /line 4/);
+    await assert.rejects(read(''), /found no rows/);
+  });
+
+  it('encodes a validation file like the training file, and any other encoding is refused', async () => {
+    const training = await read(two);
+    const validation = await read('50,Lyon,1\n', training.metadata.csv);
+    assert.deepEqual(await samplesOf(validation), [[3, 1, 0, 1]]);
+    checkSameEncoding(training, validation);
+    const own = await read('50,Lyon,1\n');
+    assert.throws(() => checkSameEncoding(training, own), /other scaling or categories/);
+    await assert.rejects(read('1,Nice,1\n', training.metadata.csv), /city has 'Nice', but the training data has only/);
+  });
+});
+
+describe('the metadata of a dataset', () => {
+  it('must survive as JSON', () => {
+    checkMetadata({ words: ['a'], scale: { mean: 1, unit: null } });
+    for (const scale of [new Map(), Number.NaN, Float32Array.of(1)])
+      assert.throws(() => checkMetadata({ scale }), /metadata\.scale of data cannot be saved as JSON/);
+  });
+});

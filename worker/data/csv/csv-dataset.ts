@@ -1,0 +1,137 @@
+import { z } from 'zod';
+import type { IndexedDataset } from '../../program/define.ts';
+import { mustBe, optionProblems, options } from '../../program/options.ts';
+import { ProgramError, textOf } from '../../program/program-error.ts';
+import { SampleError } from '../sample-error.ts';
+import { type DataFiles, openFiles } from '../shards/files.ts';
+import { readRows } from '../text/rows.ts';
+import {
+  type CategoricalColumn,
+  type Cells,
+  type CsvEncoding,
+  encodeCell,
+  encodeFeatures,
+  type NumericColumn,
+  numberIn,
+  textIn,
+  widthOf,
+} from './encoding.ts';
+
+/** The columns of {@link csvDataset}, by their names in the header. Others are not used. */
+export interface CsvOptions {
+  /** Features that are standardized to the mean 0 and the standard deviation 1. Default: none. */
+  numeric?: readonly string[];
+  /** Features that are one-hot encoded, with at most 1,000 categories each. Default: none. */
+  categorical?: readonly string[];
+  /** The column that becomes `y`. */
+  target: string;
+  /**
+   * Whether `y` is the number, the standardized number or a class index. Losses and metrics are in the units of `y`,
+   * and `predict` of `loadModel` in those of the file. Default: `number`.
+   */
+  targetType?: 'number' | 'standardized' | 'class';
+  /** Whether an empty cell of a numeric feature is an error, or counts as the column's mean. Default: `error`. */
+  missing?: 'error' | 'mean';
+}
+
+export interface CsvDataset extends IndexedDataset {
+  /** Length of a sample's `x`: the numeric columns, then the categories of each categorical one. */
+  numFeatures: number;
+  /** The scaling and the categories, which are saved with the model. */
+  metadata: { csv: CsvEncoding };
+}
+
+const names = z.array(z.string(), mustBe('a list of column names')).optional();
+const schema = options({
+  numeric: names,
+  categorical: names,
+  target: z.string(mustBe('a column name')),
+  targetType: z.enum(['number', 'standardized', 'class'], mustBe('number, standardized or class')).optional(),
+  missing: z.enum(['error', 'mean'], mustBe('error or mean')).optional(),
+});
+
+const maxCategories = 1000;
+
+/** Calls `read` for every row, and adds the file and the line to its errors. */
+type MapRows = <T>(read: (row: Cells) => T) => T[];
+
+/**
+ * Reads CSV files with a header into memory, like pandas's `read_csv` followed by scikit-learn's `StandardScaler` and
+ * `OneHotEncoder`. `x` is `[numFeatures]`, and `y` one number.
+ * @param columns or the `metadata.csv` of the training data, to encode a validation file in the same way
+ * @throws ProgramError with the file, line and column of an invalid cell. No row is skipped.
+ * @example
+ * const data = () => csvDataset('/data/houses.csv', { numeric: ['area'], categorical: ['city'], target: 'price' });
+ */
+export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEncoding): Promise<CsvDataset> {
+  const isFitted = typeof columns === 'object' && 'features' in columns;
+  if (!isFitted) checkOptions(columns);
+  const skip = (error: SampleError) => {
+    throw error;
+  };
+  const opened = await openFiles(files, /\.csv(\.gz)?$/, {});
+  const read = (file: (typeof opened)[number]) =>
+    Array.fromAsync(readRows(file, { columns: [], sampleBy: 'line', skip }));
+  const rows = (await Array.fromAsync(opened, read)).flat();
+  if (rows.length === 0) throw invalid(`found no rows in ${opened.map(({ name }) => name).join(', ')}`);
+  const mapRows: MapRows = (each) =>
+    rows.map(({ file, position, value }) => {
+      try {
+        return each(value as Cells);
+      } catch (error) {
+        throw new SampleError(file, position, error);
+      }
+    });
+
+  const csv = isFitted ? columns : fit(columns, mapRows);
+  const classes = 'categories' in csv.target ? csv.target.categories : undefined;
+  // One-hot features can be a thousand times larger than their cells, so they are only encoded on demand.
+  mapRows((row) => [...csv.features, csv.target].forEach((column) => encodeCell(row, column)));
+  return {
+    numSamples: rows.length,
+    numFeatures: csv.features.reduce((sum, column) => sum + widthOf(column), 0),
+    getItem: (index) => {
+      const row = rows[index]!.value as Cells;
+      const y = encodeCell(row, csv.target);
+      return { x: Float32Array.from(encodeFeatures(row, csv)), y: classes ? Int32Array.of(y) : Float32Array.of(y) };
+    },
+    metadata: { csv },
+    ...(classes && { classes }),
+  };
+}
+
+function checkOptions(given: CsvOptions): void {
+  const problems = optionProblems(schema, given, 'csvDataset');
+  if (problems.length > 0) throw new ProgramError('badBatch', problems.join('; '));
+  const all = [...(given.numeric ?? []), ...(given.categorical ?? []), given.target];
+  if (all.length === 1) throw invalid('needs features; name their columns in numeric or categorical');
+  const repeated = all.find((name, at) => all.indexOf(name) < at);
+  if (repeated !== undefined) throw invalid(`has the column ${repeated} twice; it is either a feature or the target`);
+}
+
+function fit(
+  { numeric = [], categorical = [], target, targetType, missing }: CsvOptions,
+  mapRows: MapRows,
+): CsvEncoding {
+  const scaled = (name: string, fillsMissing: boolean): NumericColumn => {
+    const values = mapRows((row) => numberIn(row, name)).filter((value) => value !== undefined);
+    if (values.length === 0) throw invalid(`found no numbers in the column ${name}`);
+    const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
+    const variance = values.reduce((sum, value) => sum + (value - mean) ** 2, 0) / values.length;
+    // Rounding can give a constant column a tiny variance.
+    const isConstant = values.every((value) => value === values[0]);
+    return { name, mean, std: isConstant ? 1 : Math.sqrt(variance), fillsMissing };
+  };
+  const listed = (name: string): CategoricalColumn => {
+    const categories = [...new Set(mapRows((row) => textIn(row, name)))].sort();
+    if (categories.length <= maxCategories) return { name, categories };
+    throw invalid(`supports ${maxCategories} categories, but ${name} has ${categories.length}: ${textOf(categories)}`);
+  };
+  const features = [...numeric.map((name) => scaled(name, missing === 'mean')), ...categorical.map(listed)];
+  if (targetType === 'standardized') return { features, target: scaled(target, false) };
+  if (targetType !== 'class') return { features, target: { name: target, mean: 0, std: 1, fillsMissing: false } };
+  // An empty label is a missing one, and not a class.
+  return { features, target: { name: target, categories: listed(target).categories.filter((name) => name !== '') } };
+}
+
+const invalid = (problem: string) => new ProgramError('badBatch', `csvDataset ${problem}`);

@@ -1,0 +1,73 @@
+import { textOf } from '../../program/program-error.ts';
+
+/** A numeric column becomes the feature (value − mean) / std. */
+export interface NumericColumn {
+  /** As in the header. */
+  name: string;
+  /** Of the cells that are not empty. */
+  mean: number;
+  /** Their population standard deviation, or 1 if they are all equal. */
+  std: number;
+  /** Whether an empty cell counts as the mean. */
+  fillsMissing: boolean;
+}
+
+/** A categorical column becomes one feature per category, or a class index if it is the target. */
+export interface CategoricalColumn {
+  /** As in the header. */
+  name: string;
+  /** Sorted. */
+  categories: readonly string[];
+}
+
+/** How the rows of a table become samples. */
+export interface CsvEncoding {
+  /** In the order of the model's input. */
+  features: readonly (NumericColumn | CategoricalColumn)[];
+  /** A target that is not standardized has the mean 0 and the std 1. */
+  target: NumericColumn | CategoricalColumn;
+}
+
+export type Column = CsvEncoding['target'];
+export type Cells = Readonly<Record<string, unknown>>;
+
+export const widthOf = (column: Column): number => ('categories' in column ? column.categories.length : 1);
+
+/** Undefined for an empty cell. @throws TypeError */
+export function numberIn(row: Cells, name: string): number | undefined {
+  const text = textIn(row, name);
+  if (text === '') return undefined;
+  if (Number.isFinite(Math.fround(Number(text)))) return Number(text);
+  throw new TypeError(`column ${name} has ${textOf(text)}, which is not a finite number`);
+}
+
+/** @throws TypeError if the row lacks the column */
+export function textIn(row: Cells, name: string): string {
+  if (!Object.hasOwn(row, name))
+    throw new TypeError(`there is no column ${name}; the columns are ${Object.keys(row).join(', ')}`);
+  const cell = row[name] ?? '';
+  return (typeof cell === 'string' ? cell : textOf(cell)).trim();
+}
+
+/** The standardized number, or the index of the category. @throws TypeError */
+export function encodeCell(row: Cells, column: Column): number {
+  const { name } = column;
+  if ('categories' in column) {
+    const index = column.categories.indexOf(textIn(row, name));
+    if (index >= 0) return index;
+    const known = textOf(column.categories);
+    throw new TypeError(`column ${name} has ${textOf(row[name])}, but the training data has only ${known}`);
+  }
+  const value = numberIn(row, name);
+  if (value !== undefined) return (value - column.mean) / column.std;
+  if (column.fillsMissing) return 0;
+  throw new TypeError(`column ${name} is empty; remove the row, or for a feature, train with missing: 'mean'`);
+}
+
+/** The model's input for a row. Training and prediction share it. @throws TypeError */
+export function encodeFeatures(row: Cells, { features }: CsvEncoding): number[] {
+  return features.flatMap((column) => {
+    const value = encodeCell(row, column);
+    return 'categories' in column ? column.categories.map((_, index) => Number(index === value)) : value;
+  });
+}

@@ -1,0 +1,37 @@
+import { isDeepStrictEqual } from 'node:util';
+import { z } from 'zod';
+import type { Dataset, DatasetInfo } from '../program/define.ts';
+import { ProgramError } from '../program/program-error.ts';
+
+/** Every checkpoint has the metadata in its header. */
+const maxMetadataBytes = 4 << 20;
+
+export function infoOf(data: Dataset): DatasetInfo {
+  const { classes, metadata } = (data ?? {}) as DatasetInfo;
+  return { ...(classes && { classes }), ...(metadata && { metadata }) };
+}
+
+/** Throws {@link ProgramError} if saving would change the metadata, as it does a Map or NaN. */
+export function checkMetadata(metadata: unknown = {}): void {
+  const [issue] = z.record(z.string(), z.json()).safeParse(metadata).error?.issues ?? [];
+  if (issue !== undefined) {
+    const name = ['metadata', ...issue.path.map(String)].join('.');
+    const advice = 'use only plain objects, lists, strings, finite numbers, booleans and null';
+    throw new ProgramError('badBatch', `${name} of data cannot be saved as JSON; ${advice}`);
+  }
+  if (Buffer.byteLength(JSON.stringify(metadata)) > maxMetadataBytes)
+    throw new ProgramError('badBatch', `metadata of data exceeds ${maxMetadataBytes >> 20} MiB; keep it in a file`);
+}
+
+/** Throws {@link ProgramError} if a label or a feature has another meaning in validation than in training. */
+export function checkSameEncoding(training: DatasetInfo, { classes = [], metadata }: DatasetInfo): void {
+  const [expected, actual] = [training.metadata?.['csv'], metadata?.['csv']];
+  if (expected !== undefined && actual !== undefined && !isDeepStrictEqual(expected, actual)) {
+    const advice = 'write csvDataset(file, training.metadata.csv), or split one dataset with randomSplit';
+    throw new ProgramError('badBatch', `validation.data has other scaling or categories than data; ${advice}`);
+  }
+  const label = classes.findIndex((name, at) => name !== training.classes?.[at]);
+  if (training.classes === undefined || label < 0) return;
+  const problem = `label ${label} is ${classes[label]} in validation.data, but ${training.classes[label] ?? 'unused'} in data`;
+  throw new ProgramError('badBatch', `${problem}; give both the same classes`);
+}

@@ -1,0 +1,65 @@
+import { generator } from '../engine/random.ts';
+import { dataOf } from '../graph/loss/objective.ts';
+import type { Batch, Dataset } from '../program/define.ts';
+import { asProgramError } from '../program/program-error.ts';
+import { batchesOf, type FeedSpec } from './batch.ts';
+import { elementsOf, isTfDataset } from './elements.ts';
+import { originalIndices } from './random-split.ts';
+import { perSample } from './rows.ts';
+import { SampleError } from './sample-error.ts';
+import { isMapStyle } from './samples.ts';
+
+type Part = 'data' | 'validation.data';
+
+/** A dataset may be remote or endless, so only its beginning is read. Arrays in memory are always read in full. */
+const maxReadMs = 2000;
+
+/**
+ * Names the sample and the input of the first value that is NaN or infinite. Samples count from 0.
+ * @param clock in milliseconds
+ */
+export async function findNonFinite(
+  part: Part,
+  dataset: Dataset,
+  specs: readonly FeedSpec[],
+  clock: () => number,
+): Promise<string | undefined> {
+  const deadline = clock() + maxReadMs;
+  const indices = isMapStyle(dataset) && 'getItem' in dataset ? originalIndices.get(dataset.getItem) : undefined;
+  let first = 0;
+  try {
+    for await (const batch of inOrder(part, dataset)) {
+      for (const spec of specs) {
+        const values = batch && dataOf(batch, spec);
+        if (!(values instanceof Float32Array)) continue;
+        const at = values.findIndex((value) => !Number.isFinite(value));
+        if (at < 0) continue;
+        const size = perSample(spec);
+        const sample = first + Math.floor(at / size);
+        const where = indices ? `sample ${indices[sample]} (before randomSplit)` : `sample ${sample}`;
+        const name = spec.name === spec.part ? spec.part : `${spec.part}.${spec.name}`;
+        return `${where} of ${part} has ${values[at]} in ${name}${size > 1 ? `[${at % size}]` : ''}`;
+      }
+      first += batch === undefined ? 1 : (dataOf(batch, specs[0]!)?.length ?? 0) / perSample(specs[0]!);
+      if (clock() > deadline) break;
+    }
+  } catch (error) {
+    throw asProgramError(part, error);
+  }
+  return undefined;
+}
+
+/** Yields undefined for a corrupt sample, which training reports. */
+async function* inOrder(part: Part, dataset: Dataset): AsyncGenerator<Batch | undefined> {
+  if (isTfDataset(dataset)) return yield* elementsOf(dataset);
+  if (!isMapStyle(dataset)) return yield* batchesOf(part, () => dataset);
+  if (!('getItem' in dataset)) return yield dataset;
+  for (let index = 0; index < dataset.numSamples; index++) {
+    try {
+      yield await dataset.getItem(index, generator(0, index));
+    } catch (error) {
+      if (!(error instanceof SampleError)) throw error;
+      yield undefined;
+    }
+  }
+}
