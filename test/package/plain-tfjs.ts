@@ -7,7 +7,7 @@ import { trainedModel, writeModel } from '../../worker/model-files/write-model.t
 import { inputValues, layerModels } from '../../worker/program/testing/layer-models.ts';
 import { defaultStorage } from '../../worker/storage/open-storage.ts';
 
-/** Predicts with each model, and again after zeroing its embedding table. */
+/** Predicts with each model, and again after zeroing its embedding table, and then with `loadModel`. */
 const script = `
 import { readFileSync } from 'node:fs';
 import '@tensorflow/tfjs-backend-cpu';
@@ -25,6 +25,14 @@ for (const folder of process.argv.slice(1)) {
   model.getLayer('token_Table').setWeights([tf.zeros([7, 4])]);
   const distinct = new Set(model.predict(inputs).dataSync()).size;
   console.log(JSON.stringify({ output, distinct, names: weights.map(({ name }) => name) }));
+}
+// This patches TensorFlow.js, so it comes last.
+const { loadModel } = await import('hayate');
+for (const folder of process.argv.slice(1)) {
+  const { model } = await loadModel(folder);
+  const values = ${JSON.stringify(inputValues)};
+  const inputs = model.inputs.map(({ sourceLayer }) => tf.reshape(values[sourceLayer.name], [2, -1]));
+  console.log(JSON.stringify([...model.predict(inputs).dataSync()]));
 }`;
 
 /**
@@ -54,10 +62,11 @@ export async function assertLoadsInPlainTfjs(directory: string, project: string)
   for (const [at, { name, output, gradients }] of layerModels.entries()) {
     const loaded = JSON.parse(stdout.split('\n')[at]!) as { output: number[]; distinct: number; names: string[] };
     assert.deepEqual(loaded.names.sort(), Object.keys(gradients).sort());
-    assert.ok(
-      output.every((value, index) => Math.abs(value - loaded.output[index]!) < 1e-4),
-      `${name} differs from PyTorch`,
-    );
+    for (const actual of [loaded.output, JSON.parse(stdout.split('\n')[layerModels.length + at]!) as number[]])
+      assert.ok(
+        output.every((value, index) => Math.abs(value - actual[index]!) < 1e-4),
+        `${name} differs from PyTorch`,
+      );
     if (name === 'bert') assert.equal(loaded.distinct, 7, 'a head that is tied to zeros returns only its 7 biases');
   }
 }

@@ -37,9 +37,9 @@ export function programFiles(entry: string): ProgramFile[] {
       .filter(({ specifier }) => localSpecifier.test(specifier))
       .map(({ reference, specifier }) => {
         const find = (name: string) => fileOf(resolveAsNode(reference, name, file));
-        const source = find(specifier) === undefined ? typeScriptSource(specifier) : specifier;
-        const target = find(source);
-        return { specifier: target === undefined ? specifier : source, target };
+        const source = typeScriptSource(specifier);
+        const target = find(specifier) ?? find(source);
+        return { specifier: target?.endsWith('ts') ? source : specifier, target };
       });
     const packages = modules
       .map(({ specifier }) => specifier)
