@@ -129,9 +129,11 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 
   it('equal those of an unsharded run within rounding with Hybrid, and after resuming with Full', async () => {
-    const hybrid = { ...images, ...inOneWorker(2), sharding: 'Hybrid' as const, worldSize: 4, steps: 8 };
-    const [, baseline] = await completeBoth(hybrid, images);
-    const resumed = await complete(rig, { ...images, sharding: 'Full', attempt: 2 });
+    // Dropout and batch normalization depend on the world size.
+    const job = { ...images, worldSize: 4 };
+    const hybrid = { ...job, ...inOneWorker(2), sharding: 'Hybrid' as const, worldSize: 4, steps: 8 };
+    const [, baseline] = await completeBoth(hybrid, job);
+    const resumed = await complete(rig, { ...job, sharding: 'Full', attempt: 2 });
     assert.match(outputs(resumed.workers), /from step 8 /);
     const [actual, expected] = [resumed, baseline].map(({ reports }) => reports[0]?.loss);
     assert.ok(Math.abs(actual! / expected! - 1) < 1e-3, `${actual} sharded, ${expected} unsharded`);
