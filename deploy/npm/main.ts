@@ -84,7 +84,7 @@ function withoutLinks(text: string): string {
   return text.replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
 }
 
-/** Emits type declarations for the program API and its transitive imports. */
+/** Emits type declarations for the package's entry points, and those that they import. */
 function declareTypes(folder: string): void {
   const options = {
     noEmit: false,
@@ -102,6 +102,15 @@ function declareTypes(folder: string): void {
   );
   execFileSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', project], { stdio: 'inherit' });
   rmSync(project);
+  // The compiler also declares the modules that only implementations import.
+  const used = new Set(files.map((file) => path.relative(root, file).replace(/\.ts$/, '.d.ts')));
+  used.add('worker/engine/tfjs/layers/register.d.ts');
+  for (const file of used) {
+    const text = readFileSync(path.join(folder, file), 'utf8');
+    for (const [, prefix, name] of text.matchAll(/(?:from |import ?\(?)['"](@hayate\/)?([^'"]+)\.ts['"]/g))
+      used.add(path.join(prefix ? '' : path.dirname(file), `${name}.d.ts`));
+  }
+  for (const file of globSync('**/*.d.ts', { cwd: folder })) if (!used.has(file)) rmSync(path.join(folder, file));
 }
 
 await main(path.resolve(process.argv[2] ?? root));

@@ -18,6 +18,11 @@ describe('A source file in the package', () => {
     assert.equal(packed(text, 'a.d.ts').text, text);
   });
 
+  it('has no line comments or blanked types, but keeps the spaces of strings', () => {
+    const text = `// 疾風 😀\nconst a: '😀' | string = '//   b';`;
+    assert.match(packed(text).text, /^ \nconst a\s{1,5}= '\/\/ {3}b';$/);
+  });
+
   it('rewrites source paths in imports, threads and processes', () => {
     for (const [written, expected] of [
       [`import { a } from '../main.ts';`, `import { a } from '../main.js';`],

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path/posix';
 import { parseSync } from 'oxc-parser';
@@ -21,7 +22,7 @@ const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
  * @param file relative to the repository root, like `sources`
  */
 export function forPackage(file: string, text: string, sources: ReadonlySet<string>): { file: string; text: string } {
-  const plain = /(?<!\.d)\.ts$/.test(file) ? withoutDocComments(stripTypeScriptTypes(text)) : text;
+  const plain = /(?<!\.d)\.ts$/.test(file) ? toJavaScript(text) : text;
   const folder = path.dirname(file);
   return {
     file: asScript(file),
@@ -35,15 +36,20 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
   };
 }
 
-/** Editors read them from the type declarations, so in JavaScript they would only enlarge the package. */
-function withoutDocComments(code: string): string {
-  const { comments } = parseSync('module.mjs', code);
-  return comments
-    .filter(({ start }) => code.startsWith('/**', start))
-    .reduceRight(
-      (text, { start, end, value }) => text.slice(0, start) + value.replaceAll(/.+/g, ' ') + text.slice(end),
+/**
+ * Removes types and comments, which would only enlarge the package: editors read docstrings from the type declarations.
+ * Both are first overwritten with spaces, so a run of spaces that the source has too may be in a string, and stays.
+ */
+function toJavaScript(source: string): string {
+  const code = stripTypeScriptTypes(source);
+  const blanked = parseSync('module.mjs', code)
+    .comments.filter(({ start }) => code.startsWith('/**', start) || code.startsWith('//', start))
+    .reduce(
+      (text, { start, end }) => text.slice(0, start) + code.slice(start, end).replaceAll(/./g, ' ') + text.slice(end),
       code,
     );
+  assert.equal(blanked.length, source.length);
+  return blanked.replaceAll(/ {2,}/g, (spaces, at: number) => (source.startsWith(spaces, at) ? spaces : ' '));
 }
 
 const asScript = (file: string) => file.replace(/(?<!\.d)\.ts$/, '.js');

@@ -54,7 +54,8 @@ describe('The npm package @e2e', function () {
   // The next test uses this one's project, because installing TensorFlow.js takes most of a minute.
   it('works as in the tutorial, and declares its types', async function () {
     await run(process.execPath, path.join(root, 'deploy/npm/main.ts'), directory);
-    assert.ok(statSync(path.join(directory, tarball)).size < maxBytes);
+    const { size } = statSync(path.join(directory, tarball));
+    assert.ok(size < maxBytes, `the package has ${size} bytes`);
 
     const [program, script = ''] = tutorialBlocks('first-model', 'ts');
     writeFileSync(path.join(directory, 'predict.mts'), script);
