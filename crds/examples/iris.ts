@@ -1,5 +1,8 @@
-import { csvDataset, defineTraining, randomSplit } from 'hayate';
+import { csvDataset, defineTraining } from 'hayate';
 import { z } from 'zod';
+
+/** The remaining rows of the shuffled file are the validation set. */
+const trainedRows = 120;
 
 const read = (file: string) =>
   csvDataset(file, {
@@ -7,7 +10,6 @@ const read = (file: string) =>
     target: 'species',
     targetType: 'class',
   });
-const split = async (file: string) => randomSplit(await read(file), [0.8, 0.2]);
 
 /** Classifies iris flowers from four measurements, read from a CSV file. */
 export default defineTraining({
@@ -18,6 +20,12 @@ export default defineTraining({
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.02 }),
-  data: async ({ parameters }) => (await split(parameters.file))[0],
-  validation: { data: async ({ parameters }) => (await split(parameters.file))[1], metrics: ['accuracy'] },
+  data: async ({ parameters }) => ({ ...(await read(parameters.file)), numSamples: trainedRows }),
+  validation: {
+    data: async ({ parameters }) => {
+      const { numSamples, getItem } = await read(parameters.file);
+      return { numSamples: numSamples - trainedRows, getItem: (index, random) => getItem(trainedRows + index, random) };
+    },
+    metrics: ['accuracy'],
+  },
 });

@@ -66,7 +66,7 @@ describe('The MLflow example @long', function () {
     const job = [path.join(root, 'crds/examples/mlflow/job.yaml'), '--set', `training.parameters.trackingUri=${uri}`];
     const args = [path.join(root, 'deploy/cli/hayate.js'), 'run', ...job, '--json'];
     const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: directory });
-    const { accuracy } = JSON.parse(stdout.trimEnd().split('\n').at(-1)!);
+    const { accuracy } = JSON.parse(stdout.slice(stdout.trimEnd().lastIndexOf('\n')));
     const runs = await runsNamed('moons-mlflow');
     assert.deepEqual(
       runs.map(({ info, data }) => [info.status, data.params]),

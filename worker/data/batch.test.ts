@@ -119,7 +119,7 @@ describe('targets of a multi-output model', () => {
     const specs = ['box', 'label'].map((name) => ({ ...spec, name }));
     const x = Float32Array.of(1);
     for (const y of [[x, x], { 0: x, 1: x }])
-      assert.throws(() => feedsOf(specs, { x, y } as never, 'batch'), /y must be \{ box, label \}.*not a list/);
+      assert.throws(() => feedsOf(specs, { x, y }, 'batch'), /y must be \{ box, label \}.*not a list/);
     const indexed = specs.map((each, index) => ({ ...each, index }));
     const [box, label] = [Float32Array.of(2), Float32Array.of(3)];
     for (const y of [[box, label], { 0: box, 1: label }, { label, box }])
