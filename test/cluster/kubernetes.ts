@@ -22,7 +22,8 @@ export const client = new KubeClient({
 /** Runs a program with `input` on stdin and resolves with its stdout. On failure, the error includes stderr. */
 export async function run(program: string, args: readonly string[], input = ''): Promise<string> {
   const running = execute(program, args, { maxBuffer: 64 * 2 ** 20 });
-  running.child.stdin?.end(input);
+  // A command that reads no input may have exited already. Its exit code tells whether it failed.
+  running.child.stdin?.on('error', () => {}).end(input);
   return (await running).stdout;
 }
 

@@ -21,6 +21,7 @@ import {
 
 const rounds = Number(process.env['HAYATE_TEST_ROUNDS'] ?? 1);
 const progressSeconds = 30;
+const quotaSeconds = 20;
 
 async function failOnFullCluster(): Promise<void> {
   await submit(['all'], 32);
@@ -52,7 +53,7 @@ describe('32 GPUs without a gang scheduler', () => {
         4,
       );
       const isFull = () => running().length === 6 && nodes.pods.store.list().length === 24;
-      console.log(`      full after ${(await until('six running jobs', isFull, progressSeconds)).toFixed(1)} s`);
+      console.log(`      full after ${(await until('six running jobs', isFull, quotaSeconds)).toFixed(1)} s`);
     });
   }
 
