@@ -14,7 +14,7 @@ import { program } from './program.ts';
 import { recovery } from './recovery.ts';
 import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
 import type { WarningType } from './warnings.ts';
-import { workers } from './workers.ts';
+import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
 import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
 
 /** API group, version and names of the custom resource. */
@@ -193,8 +193,13 @@ export const trainingJobSpec = z
     path: ['communication', 'transport'],
     when: ({ value }) => transportParts.safeParse(value).success,
   })
+  .refine((s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template), {
+    message: oneCheckpointVolume.message,
+    path: ['checkpoint', 'volumeClaimName'],
+  })
   .meta(
     cel(
+      oneCheckpointVolume,
       batchSizeDivisible,
       tf32NeedsGpu,
       transportOfGpus,

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { gpuForEachProcess, hasGpuForEachProcess, hasIdleGpus, limits, noIdleGpus } from './accelerator.ts';
 import { type CelRule, cel } from './cel-rule.ts';
+import { volumeName, volumePath } from './checkpoint.ts';
 
 const environmentVariable = z.looseObject({
   name: z.string().min(1).max(256).describe('Name of the variable; names starting with HAYATE_ are reserved.'),
@@ -28,6 +29,10 @@ const container = z.looseObject({
     .max(64)
     .optional()
     .describe('In the worker container, the names control and metrics are reserved.'),
+  volumeMounts: z
+    .array(z.looseObject({ mountPath: z.string().max(4096) }))
+    .max(256)
+    .optional(),
   readinessProbe: reserved(z.looseObject({}), inSidecars),
   terminationMessagePath: reserved(z.string().max(4096), inSidecars),
   resources: z.looseObject({ limits: limits.optional(), claims: claims.optional() }).optional(),
@@ -43,6 +48,10 @@ const podTemplate = z.looseObject({
   spec: z
     .looseObject({
       containers: z.array(container).min(1).max(16).optional().describe('The first container is the worker.'),
+      volumes: z
+        .array(z.looseObject({ name: z.string().max(63) }))
+        .max(256)
+        .optional(),
       hostname: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
       subdomain: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
       restartPolicy: z.enum(['Never']).optional().describe('Must be Never: the operator replaces failed pods.'),
@@ -98,6 +107,22 @@ const templateRules: (CelRule & { holds: (template: Template) => boolean })[] = 
     holds: ({ metadata }) => !ownLabels.some((label) => metadata?.labels?.[label] !== undefined),
   },
 ];
+
+const pod = 'self.workers.template.spec';
+const checkpointMounts = [volumePath, `${volumePath}/`];
+
+/** A rule of the spec: the job's claim would replace a checkpoint volume of the template. */
+export const oneCheckpointVolume = {
+  rule: `!has(self.checkpoint.volumeClaimName) || !has(${pod}) || ((!has(${pod}.volumes) || ${pod}.volumes.all(v, v.name != '${volumeName}')) && (!has(${pod}.containers) || size(${pod}.containers) == 0 || !has(${pod}.containers[0].volumeMounts) || ${pod}.containers[0].volumeMounts.all(m, !(m.mountPath in ${celList(checkpointMounts)}))))`,
+  message: `the claim is the volume ${volumeName} at ${volumePath}; remove volumeClaimName, or use another name and path in workers.template`,
+  fieldPath: '.checkpoint.volumeClaimName',
+} satisfies CelRule;
+
+export function hasCheckpointVolume({ spec }: Template): boolean {
+  const mounts = spec?.containers?.[0]?.volumeMounts ?? [];
+  const isMounted = mounts.some(({ mountPath }) => checkpointMounts.includes(mountPath));
+  return isMounted || (spec?.volumes ?? []).some(({ name }) => name === volumeName);
+}
 
 const extendedResource = {
   rule: "self.resourceName == '' || self.resourceName.contains('/')",

@@ -341,6 +341,14 @@ export const invalidSamples: readonly Sample[] = [
     manifest: spec({ checkpoint: { resumeFrom } }),
     field: 'spec.checkpoint.resumeFrom',
   })),
+  ...[
+    { volumes: [{ name: 'worker-volume', emptyDir: {} }] },
+    { containers: [{ name: 'worker', volumeMounts: [{ name: 'mine', mountPath: '/volume' }] }] },
+  ].map((pod) => ({
+    what: `a PVC that would replace one of the template's ${Object.keys(pod)[0]}`,
+    manifest: spec({ workers: { template: { spec: pod } }, checkpoint: { volumeClaimName: 'data' } }),
+    field: 'spec.checkpoint.volumeClaimName',
+  })),
   {
     what: 'a checkpoint directory outside the PVC',
     manifest: spec({ checkpoint: { volumeClaimName: 'data', directory: '/volumes/x' } }),
@@ -354,21 +362,13 @@ export const invalidSamples: readonly Sample[] = [
   { what: 'an unknown field', manifest: spec({ replicas: 3 }), field: 'spec.replicas' },
   { what: 'an unknown nested field', manifest: spec({ checkpoint: { every: 3 } }), field: 'spec.checkpoint.every' },
   { what: 'an unknown field at the root', manifest: manifest({ Spec: {} }), field: 'Spec' },
-  {
-    what: 'an unknown field of the metadata',
-    manifest: manifest({ metadata: { label: {} } }),
-    field: 'metadata.label',
-  },
+  { what: 'an unknown field of metadata', manifest: manifest({ metadata: { label: {} } }), field: 'metadata.label' },
   {
     what: 'an unknown field of a pod template',
     manifest: spec({ workers: { template: { metadata: { name: 'x' } } } }),
     field: 'spec.workers.template.metadata.name',
   },
-  {
-    what: 'non-string labels',
-    manifest: manifest({ metadata: { labels: { a: 1 } } }),
-    field: 'metadata.labels.a',
-  },
+  { what: 'non-string labels', manifest: manifest({ metadata: { labels: { a: 1 } } }), field: 'metadata.labels.a' },
   { what: 'an overlong name', manifest: manifest({ metadata: { name: 'a'.repeat(46) } }), field: 'metadata.name' },
   { what: 'a name with a dot', manifest: manifest({ metadata: { name: 'a.b' } }), field: 'metadata.name' },
   { what: 'a name that starts with a digit', manifest: manifest({ metadata: { name: '1a' } }), field: 'metadata.name' },

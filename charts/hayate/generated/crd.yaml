@@ -35,6 +35,9 @@ versions:
               - workers
               - training
             x-kubernetes-validations:
+              - rule: "!has(self.checkpoint.volumeClaimName) || !has(self.workers.template.spec) || ((!has(self.workers.template.spec.volumes) || self.workers.template.spec.volumes.all(v, v.name != 'worker-volume')) && (!has(self.workers.template.spec.containers) || size(self.workers.template.spec.containers) == 0 || !has(self.workers.template.spec.containers[0].volumeMounts) || self.workers.template.spec.containers[0].volumeMounts.all(m, !(m.mountPath in ['/volume', '/volume/']))))"
+                message: the claim is the volume worker-volume at /volume; remove volumeClaimName, or use another name and path in workers.template
+                fieldPath: .checkpoint.volumeClaimName
               - rule: self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0
                 message: training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker
                 fieldPath: .training.globalBatchSize
@@ -193,6 +196,18 @@ versions:
                                         type: string
                                         maxLength: 15
                                     x-kubernetes-preserve-unknown-fields: true
+                                volumeMounts:
+                                  type: array
+                                  maxItems: 256
+                                  items:
+                                    type: object
+                                    required:
+                                      - mountPath
+                                    properties:
+                                      mountPath:
+                                        type: string
+                                        maxLength: 4096
+                                    x-kubernetes-preserve-unknown-fields: true
                                 readinessProbe:
                                   type: object
                                   description: "Only for sidecars: the operator sets it in the worker container."
@@ -243,6 +258,18 @@ versions:
                                             maxLength: 63
                                         x-kubernetes-preserve-unknown-fields: true
                                   x-kubernetes-preserve-unknown-fields: true
+                              x-kubernetes-preserve-unknown-fields: true
+                          volumes:
+                            type: array
+                            maxItems: 256
+                            items:
+                              type: object
+                              required:
+                                - name
+                              properties:
+                                name:
+                                  type: string
+                                  maxLength: 63
                               x-kubernetes-preserve-unknown-fields: true
                           hostname:
                             type: string

@@ -9,6 +9,14 @@ function clusterOf(checkpoint: object, podSpec: object = {}): SimulatedCluster {
   return cluster;
 }
 
+/** The pod of rank 0 of a job that sets a PVC, although the administrator's template has a checkpoint volume. */
+function claimedDespite(podSpec: object): Pod {
+  const cluster = new SimulatedCluster(specOf({ checkpoint: { volumeClaimName: 'data' } }));
+  cluster.jobDefaults = { template: { spec: podSpec } };
+  cluster.reconcile();
+  return cluster.pod('vgg-w0-a1');
+}
+
 /** The worker's mounts and the pod's volumes, excluding those that every worker has. */
 const volumesOf = ({ spec }: Pod) =>
   [spec.containers[0]?.['volumeMounts'], spec['volumes']].map((entries) =>
@@ -57,7 +65,7 @@ describe('the checkpoint volume', () => {
     const own = clusterOf({}, ofTemplate('/volume/', nfs));
     assert.deepEqual(volumesOf(own.pod('vgg-w0-a1')), volumesOf(own.pod('vgg-w1-a1')));
     assert.match(keptIn(own), /^True: .* on volume mine$/);
-    const claimed = clusterOf({ volumeClaimName: 'data' }, ofTemplate('/volume/', nfs)).pod('vgg-w0-a1');
+    const claimed = claimedDespite(ofTemplate('/volume/', nfs));
     assert.deepEqual(volumesOf(claimed)[0], [{ name: 'worker-volume', mountPath: '/volume' }]);
     assert.partialDeepStrictEqual(claimed.spec, { securityContext: { fsGroup: 7 } });
   });
@@ -70,7 +78,7 @@ describe('the checkpoint volume', () => {
       [{ name: 'worker-volume', ...nfs }],
     ]);
     assert.match(keptIn(own), /^True: .* on volume worker-volume$/);
-    const claimed = clusterOf({ volumeClaimName: 'data' }, podSpec).pod('vgg-w0-a1');
+    const claimed = claimedDespite(podSpec);
     assert.deepEqual(volumesOf(claimed)[1], [{ name: 'worker-volume', persistentVolumeClaim: { claimName: 'data' } }]);
   });
 

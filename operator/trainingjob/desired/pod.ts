@@ -52,7 +52,7 @@ export function desiredPod(
       // Workers never call the API server.
       automountServiceAccountToken: false,
       enableServiceLinks: false,
-      ...spec,
+      ...(spec as Partial<Pod['spec']> | undefined),
       restartPolicy: 'Never',
       hostname: `${job.name}-w${index}`,
       subdomain: job.name,
