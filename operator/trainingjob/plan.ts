@@ -3,7 +3,7 @@ import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
 import type { Job } from './desired/labels.ts';
-import { withKueue } from './kueue/admission.ts';
+import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
 import type { Observed } from './observe.ts';
 import { prepareAttempt } from './phases/between-attempts.ts';
 import { withDeadline } from './phases/deadline.ts';
@@ -26,14 +26,17 @@ import { workerWarningEvents } from './status/warnings.ts';
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
   const { job, status } = observed;
+  const ignoring = (plan: Plan, cause: string) =>
+    settings.kueue ? withKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
+  const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
-  if (observed.deleting) return { actions: [], status: observed.status, events: [] };
+  if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
   if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
-  if (job === undefined) return rejectSpec(observed);
+  if (job === undefined) return rejecting(observed.problems);
   const isStopped = isFinished(status) || job.spec.suspend;
   const problem = isStopped ? undefined : serviceAccountProblem(job, settings.serviceAccount);
-  if (problem !== undefined) return rejectSpec({ ...observed, problems: [problem] });
+  if (problem !== undefined) return rejecting([problem]);
   const plan = planPhase(observed, job, settings);
   return settings.kueue ? withKueue(observed, job, plan, settings.kueue, settings.workerImage) : plan;
 }

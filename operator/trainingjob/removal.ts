@@ -6,6 +6,8 @@ import type { Observed } from './observe.ts';
 import { graceSeconds, indexOf } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
+type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
+
 /** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
 export interface DeletePod {
   kind: 'deletePod';
@@ -27,7 +29,7 @@ export interface Removal {
  * termination. It is force-deleted `failurePolicy.forceDeleteAfterSeconds` after its grace period, although its process
  * may still be running.
  */
-export function removePods({ status, timeLeft }: Observed, job: Job, pods: readonly Pod[]): Removal {
+export function removePods({ status, timeLeft }: Observed, job: WithFailurePolicy, pods: readonly Pod[]): Removal {
   const removal: Removal = { actions: [] };
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   for (const pod of pods) {
@@ -61,7 +63,7 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
  * Whether new pods wait for this pod of an earlier attempt. Fencing makes that unnecessary for safety, so they wait for
  * at most its grace period: for rank 0's final checkpoint, and for the resources that a new group needs.
  */
-export function isAwaited({ timeLeft }: Observed, job: Job, pod: Pod, isReplacement: boolean): boolean {
+export function isAwaited({ timeLeft }: Observed, job: WithFailurePolicy, pod: Pod, isReplacement: boolean): boolean {
   if (pod.metadata.deletionTimestamp === undefined) return true;
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   if (isTerminated(pod) || untilForceDeletionMs(pod, forceAfterMs, timeLeft) < forceAfterMs) return false;

@@ -92,6 +92,76 @@ describe('a job in a Kueue queue', () => {
     assert.deepEqual([cluster.status.phase, kueue.workloads.store.list()], ['Running', []]);
   });
 
+  it('stays in its queue if its label is removed', () => {
+    const { cluster, kueue, label, settle } = queued({ suspend: true });
+    label({ 'kueue.x-k8s.io/queue-name': 'gpus' });
+    cluster.edit({ suspend: false });
+    settle();
+    kueue.admit();
+    settle();
+    label({});
+    kueue.setActive(false);
+    settle();
+    assert.deepEqual([cluster.podNames, cluster.condition('Admitted')], [[], 'False Deactivated']);
+  });
+
+  it('stays in the default queue while Kueue cannot be read, unless it is suspended and resumed', () => {
+    const { cluster, kueue, settle } = queued({ suspend: true });
+    kueue.localQueues.store.put({ metadata: { namespace: 'n', name: 'default' } });
+    cluster.edit({ suspend: false });
+    settle();
+    // What an operator sees that has restarted during the outage.
+    for (const cache of [kueue.workloads, kueue.localQueues]) {
+      cache.availability = 'missing';
+      cache.store.replace([]);
+    }
+    settle();
+    assert.deepEqual([cluster.podNames, cluster.condition('Admitted')], [[], 'False GangSchedulerUnavailable']);
+    for (const suspend of [true, false]) {
+      cluster.edit({ suspend });
+      settle();
+    }
+    assert.equal(cluster.status.phase, 'Running');
+  });
+
+  const abandonments = {
+    'an upgrade has made its spec invalid': (cluster: SimulatedCluster) => cluster.edit({ removedField: true }),
+    'a finalizer delays its deletion': ({ job, jobs }: SimulatedCluster) => {
+      const deleted = { deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: ['example.com/hold'] };
+      jobs.put({ ...job!, metadata: { ...job!.metadata, ...deleted, resourceVersion: 'deleted' } });
+    },
+  };
+  for (const [situation, abandon] of Object.entries(abandonments)) {
+    it(`can be preempted, and then takes no quota, if ${situation}`, () => {
+      const { cluster, kueue, settle } = running();
+      abandon(cluster);
+      settle();
+      assert.equal(cluster.podNames.length, 2);
+      kueue.evict('Preempted');
+      settle();
+      kueue.admit();
+      assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), cluster.status.restarts?.counted], [[], false, 0]);
+    });
+  }
+
+  it('returns to its place in the queue once its spec is valid again', () => {
+    const { cluster, kueue, settle } = queued();
+    const valid = cluster.job!.spec;
+    cluster.edit({ removedField: true });
+    settle();
+    assert.equal(cluster.condition('Accepted'), 'False Invalid');
+    assert.equal(workloadCondition(kueue.workload, 'QuotaReserved')?.reason, 'OnHold');
+    cluster.jobs.put({
+      ...cluster.job!,
+      metadata: { ...cluster.job!.metadata, resourceVersion: 'valid' },
+      spec: valid,
+    });
+    settle();
+    kueue.admit();
+    settle();
+    assert.equal(cluster.status.phase, 'Running');
+  });
+
   it('is admitted again for its new size', () => {
     const { cluster, kueue, settle } = running();
     cluster.edit({ workers: { replicas: 3 } });

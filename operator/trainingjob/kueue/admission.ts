@@ -1,3 +1,4 @@
+import { failurePolicy } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import {
   hasQuota,
@@ -22,6 +23,7 @@ import type { Action, Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, recurringFaultMs } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
+import { isActive } from '../placement/membership.ts';
 import { isAwaited, removePods } from '../removal.ts';
 import { allowAvoidedNodes, restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers } from '../status/status.ts';
@@ -90,16 +92,45 @@ export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   return withoutAvoidance(queueing) ?? adding(wait(queueing, problem), workloadActions(queueing));
 }
 
+/**
+ * The operator leaves a job alone while its spec is invalid or a finalizer delays its deletion. Kueue can still stop
+ * its workers, and without them the job holds no quota.
+ * @param cause why the job cannot run
+ */
+export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
+  const { identity, status, pods, nowMs } = observed;
+  if (conditionOf(status, 'Admitted') === undefined || kueue.workloads.availability !== 'served') return plan;
+  const workload = kueue.workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
+  if (isFinished(status)) return workload ? adding(plan, patchStatus(workload, finish(workload, status, nowMs))) : plan;
+  const active = pods.filter(isActive);
+  const isAdmitted = workload && trueCondition(workload, 'Admitted') && !trueCondition(workload, 'Evicted');
+  if (isAdmitted && workload.spec.active !== false && active.length > 0) return plan;
+
+  const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
+  // Pods that have ended by themselves keep their outcome for when the job is reconciled again.
+  const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
+  const { overdue: _, ...removal } = removePods(observed, job, stopping);
+  const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, job, pod, false));
+  const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
+  const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
+  return withAdmitted(observed, adding({ ...plan, ...removal }, hold), false, problem);
+}
+
 function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Workload | undefined, hasPods: boolean) {
   const { queueName } = job.spec.scheduling ?? {};
   const label = kueueLabel(job, 'queue-name');
   // The job's own label takes precedence over the administrator's default.
   const named = queueName === observed.status.defaults?.queueName ? (label ?? queueName) : (queueName ?? label);
   if (named !== undefined) return named;
-  // Removing a label or the default queue does not take a job out of Kueue's control.
-  if (workload !== undefined && (hasPods || workload.spec.queueName === defaultQueue)) return workload.spec.queueName;
+  const admitted = conditionOf(observed.status, 'Admitted');
+  // A job leaves Kueue only through a suspension, not because a label is removed or Kueue cannot be read.
+  const isBound = admitted !== undefined && admitted.reason !== 'Suspended' && !job.spec.suspend;
+  if (workload !== undefined && (hasPods || isBound || workload.spec.queueName === defaultQueue))
+    return workload.spec.queueName;
+  if (isBound && [kueue.workloads, kueue.localQueues].some(({ availability }) => availability !== 'served'))
+    return defaultQueue;
   // A job that started before the default queue was created keeps its pods.
-  if (hasPods && conditionOf(observed.status, 'Admitted') === undefined) return undefined;
+  if (hasPods && admitted === undefined) return undefined;
   return kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) && defaultQueue;
 }
 
@@ -121,7 +152,7 @@ function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {
     if (availability === 'served') continue;
     const problem =
       availability === 'missing'
-        ? `the cluster does not serve ${plural} of ${kueueGroup}/v1beta2; install Kueue`
+        ? `the cluster does not serve ${plural} of ${kueueGroup}/v1beta2; install Kueue, or check that it is running`
         : `the operator may not list ${plural}; bind the ClusterRoles hayate-kueue and hayate-cluster-reader to it`;
     return { reason, message: `the queue ${queue} requires Kueue, but ${problem}` };
   }
