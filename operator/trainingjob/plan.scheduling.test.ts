@@ -115,6 +115,14 @@ describe('planJob: scheduling and eviction', () => {
     assert.deepEqual([cluster.status.restarts?.counted, cluster.status.restarts?.uncounted], [0, 1]);
   });
 
+  it('does not count a pending pod that Kueue has failed because its node is drained', () => {
+    const cluster = new SimulatedCluster(specOf({ failurePolicy: { maxRestarts: 0 } }));
+    cluster.reconcile();
+    cluster.change('vgg-w0-a1', { phase: 'Failed', conditions: [{ type: 'TerminatedByKueue', status: 'True' }] });
+    cluster.reconcileOnce();
+    assert.deepEqual([cluster.condition('Restarting'), cluster.status.restarts?.counted], ['True Evicted', 0]);
+  });
+
   it('waits indefinitely for space on the checkpoint volume', () => {
     const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
     cluster.terminate('vgg-w0-a1', 19, {

@@ -205,8 +205,11 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'networkFailed',
 ]);
 
-/** Pod conditions that Kubernetes and Kueue, respectively, set before they evict or preempt a pod. */
-const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget'];
+/**
+ * Pod conditions that Kubernetes and Kueue, respectively, set before they evict or preempt a pod. With the last one,
+ * Kueue fails a pending pod that it had pinned to a node that is now drained or lost.
+ */
+const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget', 'TerminatedByKueue'];
 
 function disruptionOf({ status }: Pod) {
   return status?.conditions?.find(({ type, status: holds }) => disruptions.includes(type) && holds === 'True');

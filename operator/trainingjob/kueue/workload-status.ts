@@ -58,8 +58,9 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
     ),
     // A Workload that has used up its time gets the full time again if an administrator reactivates it.
     accumulatedPastExecutionTimeSeconds: eviction?.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
-    // Kueue resets the checks only when it evicts.
+    // Kueue resets these only when it evicts.
     ...(eviction === undefined && {
+      unhealthyNodes: null,
       admissionChecks: admissionChecks?.map(({ name }) => {
         return { name, state: 'Pending', message: 'The quota was released', lastTransitionTime: timestamp(nowMs) };
       }),

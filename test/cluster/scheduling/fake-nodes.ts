@@ -1,9 +1,16 @@
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { type ContainerStatus, type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
-import { apply, client } from '../kubernetes.ts';
+import { type PodApi, startKubelet } from '../../../deploy/local/kubelet/kubelet.ts';
+import { podApi } from '../../../deploy/local/kubelet/pod-api.ts';
+import { runDirectory } from '../../../deploy/local/kubelet/pod-process.ts';
+import { PortAllocator } from '../../../deploy/local/kubelet/port-allocator.ts';
+import { apply, client, kubectl } from '../kubernetes.ts';
+import { files } from './control-plane.ts';
 
 export const gpusPerNode = 8;
 
@@ -36,7 +43,7 @@ export class FakeNodes {
     };
     await apply(...Array.from({ length: count }, (_, index) => ({ ...node, metadata: metadataOf(index) })));
     this.pods.onChange(({ kind, object: pod }) => {
-      if (kind === 'delete' || pod.spec.nodeName === undefined) return;
+      if (kind === 'delete' || !pod.spec.nodeName?.startsWith('fake-')) return;
       this.#sync(pod, pod.spec.nodeName).catch((error: unknown) => {
         // The concurrent change triggers another sync.
         if (!isNotFound(error) && !isConflict(error)) console.error(error);
@@ -77,4 +84,40 @@ export class FakeNodes {
     };
     await client.patchStatus(podResource, namespace, name, { metadata: { resourceVersion }, status });
   }
+}
+
+/** Adds a node on which the local cluster's kubelet runs real workers, as processes that share a checkpoint volume. */
+export async function startProcessNode(nodeName: string): Promise<AsyncDisposable> {
+  const capacity = { cpu: 2, memory: 2 ** 33, pods: 110 };
+  await apply({
+    apiVersion: 'v1',
+    kind: 'Node',
+    metadata: { name: nodeName, labels: { pool: nodeName } },
+    status: { capacity, conditions: [{ type: 'Ready', status: 'True' }] },
+  });
+  const api = podApi(client, Math.random, console.error);
+  // That kubelet would also bind pods, which is the scheduler's task here.
+  const watch: PodApi['watch'] = (onPod, onGone) =>
+    api.watch((pod) => void (pod.spec.nodeName === nodeName && onPod(pod)), onGone);
+  // The API server has derived the immutable QoS class from the pod's requests.
+  const writeStatus: PodApi['writeStatus'] = (pod, { qosClass: _, ...status }) => api.writeStatus(pod, status);
+  const kubelet = await startKubelet({ ...api, watch, writeStatus }, new PortAllocator(process.pid), {
+    directory: runDirectory(path.join(files, nodeName)),
+    nodeName,
+    gpus: [],
+    capacity,
+    defaultCommand: [process.execPath, fileURLToPath(import.meta.resolve('@hayate/worker/main.ts'))],
+    environment: process.env,
+    nodePath: process.execPath,
+    now: Date.now,
+    steadyMs: () => performance.now(),
+    onProblem: console.error,
+  });
+  return {
+    async [Symbol.asyncDispose]() {
+      await kubelet.close(0);
+      await kubectl('delete', 'pods', `--field-selector=spec.nodeName=${nodeName}`, '--force');
+      await kubectl('delete', 'node', nodeName);
+    },
+  };
 }

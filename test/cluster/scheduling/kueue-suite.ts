@@ -1,13 +1,15 @@
 import assert from 'node:assert/strict';
 import type { ChildProcess } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { resource } from '@hayate/crds/trainingjob.ts';
 import { kueueResources, trueCondition, type Workload } from '@hayate/operator/kube/kueue.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
-import { gpuJob, spawnOperator, stop, until } from './control-plane.ts';
-import { reflectorOf } from './fake-nodes.ts';
+import { files, gpuJob, spawnOperator, stop, until } from './control-plane.ts';
+import { reflectorOf, startProcessNode } from './fake-nodes.ts';
 import { finish, jobs, nodes, podsOf, reasonOf, replaceOneWorker, running, statusOf, untilRunning } from './fixture.ts';
 import { apiVersion, createQueue, installKueue, removeKueue, spawnKueue } from './kueue.ts';
 
@@ -25,6 +27,12 @@ const untilMessage = (job: string, pattern: RegExp) =>
 function enqueue(name: string, queueName: string | undefined, replicas: number, labels = {}, spec = {}) {
   const job = gpuJob(name, replicas, { scheduling: { queueName }, failurePolicy: { maxRestarts: 0 }, ...spec });
   return client.create(resource, { ...job, metadata: { ...job.metadata, labels } });
+}
+
+async function createTopologyQueue(): Promise<void> {
+  const levels = [{ nodeLabel: 'rack' }, { nodeLabel: 'kubernetes.io/hostname' }];
+  await apply({ apiVersion, kind: 'Topology', metadata: { name: 'racks' }, spec: { levels } });
+  await createQueue('racks', 32, { nodeLabels: { pool: 'fake' }, topologyName: 'racks' });
 }
 
 /** Grace periods with which running pods were deleted. Rank 0 saves its checkpoint in that time. */
@@ -124,10 +132,36 @@ describe('32 GPUs with Kueue', () => {
     assert.deepEqual(running(), ['young']);
   });
 
+  it('let the real workers of a preempted job save a checkpoint, and resume from it', async () => {
+    await using _node = await startProcessNode('processes');
+    await createQueue('cpus', 1, { nodeLabels: { pool: 'processes' } }, 'cpu');
+    const containers = [{ name: 'worker', resources: { requests: { cpu: '500m' } } }];
+    const program = { module: path.resolve(import.meta.dirname, '../../e2e/programs/small.ts') };
+    const spec = {
+      workers: { replicas: 2, template: { spec: { containers } } },
+      training: { program, parameters: { batchMs: 100 }, globalBatchSize: 8, steps: 1_000_000 },
+      checkpoint: { everySteps: 1_000_000 },
+    };
+    await enqueue('victim', 'cpus', 2, {}, spec);
+    await until('the first steps', () => (statusOf('victim').progress?.step ?? 0) > 0);
+    const { step } = statusOf('victim').progress!;
+    const short = { ...spec, training: { ...spec.training, steps: 1 } };
+    await enqueue('intruder', 'cpus', 2, { 'kueue.x-k8s.io/priority-class': 'urgent' }, short);
+    await untilStoppedGracefully('victim');
+    await until('the checkpoint', () => statusOf('victim').checkpoint !== undefined);
+    const saved = statusOf('victim').checkpoint!.step;
+    assert.ok(saved >= step, `trained for at least ${step} steps, but saved ${saved}`);
+
+    await until('the next attempt', () => statusOf('victim').attempt === 2 && running().includes('victim'));
+    const { uid } = podsOf('victim').find((pod) => indexOf(pod) === 0)!.metadata;
+    const log = path.join(files, `processes/logs/default_victim-w0-a2_${uid}.log`);
+    await until('the resumption', () => readFileSync(log, 'utf8').includes(`from step ${saved} to`));
+    await edit('victim', { spec: { suspend: true } });
+    await until('the last checkpoint', () => podsOf('victim').length === 0);
+  });
+
   it('place neighboring ranks together, and admit a job again without its faulty node', async () => {
-    const levels = [{ nodeLabel: 'rack' }, { nodeLabel: 'kubernetes.io/hostname' }];
-    await apply({ apiVersion, kind: 'Topology', metadata: { name: 'racks' }, spec: { levels } });
-    await createQueue('racks', 32, { nodeLabels: { pool: 'fake' }, topologyName: 'racks' });
+    await createTopologyQueue();
     const metadata = { annotations: { 'kueue.x-k8s.io/podset-preferred-topology': 'rack' } };
     const workers = { replicas: 6, processesPerWorker: 4, resourceName: 'nvidia.com/gpu', template: { metadata } };
     await enqueue('racks', 'racks', 6, {}, { workers, failurePolicy: {} });
@@ -154,6 +188,27 @@ describe('32 GPUs with Kueue', () => {
       'the fallback',
       () => statusOf('racks').avoidedNodes?.required === false && running().includes('racks'),
     );
+  });
+
+  it('move a worker off a drained node of its topology, without counting a failure', async () => {
+    await createTopologyQueue();
+    const workers = { replicas: 2, processesPerWorker: 8, resourceName: 'nvidia.com/gpu' };
+    const training = { program: { builtin: 'mnist' }, globalBatchSize: 16, steps: 1000 };
+    await enqueue('drained', 'racks', 2, {}, { workers, training });
+    await untilRunning('drained');
+    const { metadata, spec } = podsOf('drained')[0]!;
+    // Kueue notices a cordon only by its taint. If that is late, the replacement is pinned to the same node.
+    await kubectl('cordon', spec.nodeName!);
+    try {
+      await kubectl('delete', 'pod', metadata.name);
+      await until('the verdict of the scheduler', () => /unschedulable/.test(JSON.stringify(statusOf('drained'))));
+      await kubectl('taint', 'node', spec.nodeName!, 'drained:NoSchedule');
+      await until('the outcome', () => /Running|Failed/.test(statusOf('drained').phase!));
+      assert.partialDeepStrictEqual(statusOf('drained'), { phase: 'Running', restarts: { counted: 0 } });
+    } finally {
+      const restored = JSON.stringify({ spec: { taints: null, unschedulable: null } });
+      await kubectl('patch', 'node', spec.nodeName!, '--type=merge', `--patch=${restored}`);
+    }
   });
 
   it('queue a job once in a namespace with a default queue', async () => {

@@ -78,10 +78,10 @@ function webhooks(kind: string, verb: string, operations: string[]): object {
   };
 }
 
-/** Creates a LocalQueue in the default namespace with a quota of `gpus`, in which jobs preempt by priority. */
-export function createQueue(name: string, gpus: number, flavor: object): Promise<void> {
-  const flavors = [{ name, resources: [{ name: 'nvidia.com/gpu', nominalQuota: gpus }] }];
-  const resourceGroups = [{ coveredResources: ['nvidia.com/gpu'], flavors }];
+/** Creates a LocalQueue in the default namespace with a quota of a resource, in which jobs preempt by priority. */
+export function createQueue(name: string, quota: number, flavor: object, resource = 'nvidia.com/gpu'): Promise<void> {
+  const flavors = [{ name, resources: [{ name: resource, nominalQuota: quota }] }];
+  const resourceGroups = [{ coveredResources: [resource], flavors }];
   const preemption = { withinClusterQueue: 'LowerPriority' };
   return apply(
     { apiVersion, kind: 'ResourceFlavor', metadata: { name }, spec: flavor },
