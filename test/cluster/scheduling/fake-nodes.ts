@@ -100,7 +100,10 @@ export async function startProcessNode(nodeName: string): Promise<AsyncDisposabl
   const watch: PodApi['watch'] = (onPod, onGone) =>
     api.watch((pod) => void (pod.spec.nodeName === nodeName && onPod(pod)), onGone);
   // The API server has derived the immutable QoS class from the pod's requests.
-  const writeStatus: PodApi['writeStatus'] = (pod, { qosClass: _, ...status }) => api.writeStatus(pod, status);
+  const writeStatus: PodApi['writeStatus'] = (pod, status) => {
+    const { qosClass: _, ...mutable } = status;
+    return api.writeStatus(pod, mutable);
+  };
   const kubelet = await startKubelet({ ...api, watch, writeStatus }, new PortAllocator(process.pid), {
     directory: runDirectory(path.join(files, nodeName)),
     nodeName,
