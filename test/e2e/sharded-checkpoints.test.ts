@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { existsSync, globSync, readFileSync, truncateSync } from 'node:fs';
+import { existsSync, globSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
@@ -43,6 +43,18 @@ describe('workers with a sharded state @native', function () {
     const { code, termination } = await workers[0]!.ended;
     assert.deepEqual([code, termination?.reason], [2, 'StorageNotShared'], outputs(workers));
     assert.match(termination!.message, /rank 1 cannot write to checkpoint.directory .* s3:\/\/ URL/);
+  });
+
+  it('refuse the weights of an earlier job that a pod of a Hybrid job cannot read', async () => {
+    const program = programNamed('from-s3');
+    const shards = path.join(rig.directory, 'tokens.bin');
+    writeFileSync(shards, new Uint16Array(1024));
+    const job = { program, parameters: { shards, from: 'job:first' }, env, envByWorker: volumeOnRank0() };
+    await complete(rig, { ...job, parameters: { shards }, worldSize: 1, steps: 1, jobName: 'first' });
+    const workers = rig.start({ ...job, worldSize: 4, processesPerWorker: 2, sharding: 'Hybrid', jobUid: 'uid-2' });
+    const { code, termination } = await workers[1]!.ended;
+    assert.deepEqual([code, termination?.reason], [2, 'StorageNotShared'], outputs(workers));
+    assert.match(termination!.message, /initialWeights \(job:first\), but .* s3:\/\/ URL/);
   });
 
   it('keep the best model, and hand it to a job that resumes at another world size', async () => {

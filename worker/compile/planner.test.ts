@@ -21,9 +21,10 @@ const program: TrainingProgram = {
   data: () => ({ numSamples: 1, x: new Float32Array(units), y: new Float32Array(units) }),
 };
 
-function plan(options: Partial<PlannerOptions>, target: PlanTarget = gpu) {
+function plan(options: Partial<PlannerOptions>, target: PlanTarget = gpu, trained = program) {
   const ranks = { worldSize, order: 'Priority' } as const;
-  return planTraining({ program, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks, ...options }, target);
+  const request = { program: trained, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks };
+  return planTraining({ ...request, ...options }, target);
 }
 
 describe('Planner', function () {
@@ -54,6 +55,19 @@ describe('Planner', function () {
     await assert.rejects(plan({ budgetBytes }), /smallest feasible budget is .* shard over about 16 ranks/);
     await assert.rejects(plan({ budgetBytes, ...on(15) }), /no plan fits/);
     assert.ok(peakBytes(await plan({ budgetBytes, ...on(16) })) <= budgetBytes);
+  });
+
+  it('avoids Hybrid if other pods may not reach the initial weights', async () => {
+    const ranks = { worldSize: 8, ranksPerPod: 4, order: 'Priority' } as const;
+    const budgetBytes = await smallestBytes({ sharding: 'Optimizer', ranks });
+    const chosen = async (initialWeights: string, options: Partial<PlannerOptions> = {}) =>
+      (await plan({ ranks, budgetBytes, ...options }, gpu, { ...program, initialWeights })).sharding.kind;
+    assert.equal(await chosen('./model.safetensors'), 'Hybrid');
+    assert.equal(await chosen('job:earlier', { sharesStorage: true }), 'Full');
+    assert.equal(await chosen('job:earlier'), 'Optimizer');
+    assert.equal(await chosen('/volume/model.safetensors'), 'Optimizer');
+    const onlyHybrid = await smallestBytes({ sharding: 'Hybrid', ranks });
+    assert.equal(await chosen('job:earlier', { budgetBytes: onlyHybrid }), 'Hybrid');
   });
 
   it('refuses Hybrid for pods of one rank', async () => {

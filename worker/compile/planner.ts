@@ -8,6 +8,7 @@ import type { Graph } from '../graph/graph.ts';
 import { GraphError } from '../graph/graph-error.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
+import { initialWeightsSource } from '../model-files/initial-weights.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { ConfigurationError, callProgram } from '../program/program-error.ts';
 import { smallestWorldSize } from './budget/fewest-ranks.ts';
@@ -96,7 +97,9 @@ export class Planner {
     this.traces = traces;
     this.obstacle = obstacleOf(request, traces);
     const { training, optimizer } = traces;
-    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.obstacle === undefined };
+    // Every rank has read the configuration of a Hugging Face model, so that is known to be within reach.
+    const initialWeights = initialWeightsSource(request.program, request.parameters, {});
+    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.obstacle === undefined, initialWeights };
     const options = shardingOptions(request, model, target);
     this.#space = options[0]!.space;
     this.search = new ShardingSearch(options, (strategy) => this.#estimate(strategy));

@@ -11,7 +11,7 @@ import { type SourceTensor } from './source-tensor.ts';
 export function initialWeightsSource(
   { initialWeights: source }: TrainingProgram,
   parameters: unknown,
-  { pretrained }: SavedModel,
+  { pretrained }: Pick<SavedModel, 'pretrained'>,
 ): string | undefined {
   const given = callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
   return given ?? pretrained?.source?.name;

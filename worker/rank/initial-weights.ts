@@ -2,12 +2,14 @@ import { dirname } from 'node:path';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { hasShardedWeights } from '../checkpoint/state-buffer.ts';
 import type { BuildSummary } from '../compile/summary.ts';
+import { jobIn } from '../model-files/pretrained-weights.ts';
 import { programDirectory } from '../program/directory.ts';
 import { moduleFile } from '../program/load.ts';
 import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
-import type { ShardGroup } from './shard-group.ts';
+import { type ShardGroup, sharedStorageAdvice } from './shard-group.ts';
+import { WorkerError } from './termination.ts';
 
 /** Whether a rank without a checkpoint skips initialization, because rank 0 probably has other weights. */
 export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
@@ -34,6 +36,11 @@ export async function initializeWeights(
     job: context.config.job,
   };
   const { rank, processesPerWorker } = context.config;
+  if (shards?.isRemote && jobIn(source ?? '') !== undefined) {
+    const problem = `the weights are sharded, so rank ${rank} reads its part of initialWeights (${source}), but it does not see checkpoint.directory of rank 0`;
+    const message = `${problem}; ${sharedStorageAdvice}`;
+    throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message });
+  }
   const request = { state, ...(source !== undefined && { initialWeights: { source, context: places } }) };
   if (source !== undefined && processesPerWorker > 1 && hasShardedWeights(state)) {
     // The ranks of a pod share the cache of the Hub, and would all download the same files into it.

@@ -16,10 +16,15 @@ import { checkpointDirectory } from './restore.ts';
 import type { Retained } from './retained.ts';
 import { WorkerError } from './termination.ts';
 
+export const sharedStorageAdvice =
+  'set checkpoint.directory to an s3:// URL, or to an absolute path on a ReadWriteMany volume of workers.template';
+
 /** The ranks of a job whose state is sharded, as they save and restore it together. See ADR 35. */
 export interface ShardGroup extends ShardWriters {
   /** checkpoint.directory, as rank 0 resolves it. */
   directory: string;
+  /** This rank reaches `directory` only through rank 0. */
+  isRemote?: boolean;
   /** Rejects the pending file operations. */
   close: () => void;
 }
@@ -42,13 +47,11 @@ export async function openShardGroup(
   const direct = { rank, allGather, directory, files: storage, close() {} };
   if (rank === 0 && remoteRanks.length > 0) {
     const problem = `${rankNames(remoteRanks)} cannot write to checkpoint.directory (${directory}) of rank 0`;
-    const advice =
-      'set checkpoint.directory to an s3:// URL, or to an absolute path on a ReadWriteMany volume of workers.template';
     if (hasShardedWeights(layout) && shardCount(layout)! > processesPerWorker) {
-      const message = `the weights are sharded across pods, but ${problem}; ${advice}`;
+      const message = `the weights are sharded across pods, but ${problem}; ${sharedStorageAdvice}`;
       throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
     }
-    log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${advice}`);
+    log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${sharedStorageAdvice}`);
     const onRead = () => group.coordinator?.restartStartupTimeout();
     const close = serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead });
     return { ...direct, close };
@@ -65,7 +68,7 @@ export async function openShardGroup(
     read: (file, offset, target) => at(file).read(file, offset, target),
     write: (file, content) => at(file).write(file, content),
   };
-  return { ...direct, files, close: () => remote.close() };
+  return { ...direct, files, isRemote: true, close: () => remote.close() };
 }
 
 /** Rank 0 writes a random token. A rank shares its volume if it reads that token at the same path, and can write. */

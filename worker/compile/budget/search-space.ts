@@ -1,3 +1,4 @@
+import { isAbsolute } from 'node:path';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { slotNamesOf } from '../../engine/updates.ts';
@@ -45,10 +46,10 @@ export function checkSharding({ sharding = 'Auto', ranks }: SearchOptions, { com
 /** The strategies of each sharding that the options allow. */
 export function shardingOptions(
   options: SearchOptions & { batchSize: number },
-  model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean },
+  model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean; initialWeights: string | undefined },
   target: PlanTarget,
 ): ShardingOption[] {
-  const { graph, optimizer, allowsMicroBatches } = model;
+  const { graph, optimizer, allowsMicroBatches, initialWeights = '' } = model;
   const { ranks, sharesStorage = false } = options;
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
   const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
@@ -62,6 +63,11 @@ export function shardingOptions(
   // At least bfloat16.
   const frozenBytes = 2 * elements(graph.constants.filter(({ weight }) => weight !== undefined));
   const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
+  // Each rank reads its own shards of the initial weights, but these may be on a volume that only rank 0 mounts.
+  const readsVolume = /^(job|file):/.test(initialWeights) || isAbsolute(initialWeights);
+  const ranksPerPod = ranks?.ranksPerPod ?? 1;
+  const needsSharedStorage = (shards: number) =>
+    shards > ranksPerPod || (readsVolume && (ranks?.worldSize ?? 1) > ranksPerPod);
   const segments = defaultForwardSegments(graph, hasPeers && target.compiler?.settings.device === 'cpu');
   return (hasPeers && target.compiler ? allowedShardings(options) : ['None' as const]).map((sharding) => {
     const [shards, hasShardedWeights] = [shardsOf(sharding, ranks), shardsWeights(sharding)];
@@ -78,7 +84,7 @@ export function shardingOptions(
       stateBytes:
         (trainedBytes + frozenBytes) / (hasShardedWeights ? shards : 1) +
         (slotNamesOf(optimizer).length * trainedBytes) / shards,
-      isLastResort: sharding === 'Full' && !sharesStorage && shards > (ranks?.ranksPerPod ?? 1),
+      isLastResort: hasShardedWeights && !sharesStorage && needsSharedStorage(shards),
     };
   });
 }
