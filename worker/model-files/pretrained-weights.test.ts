@@ -6,7 +6,8 @@ import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
-import { loadPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
+import { matchMessages } from './initial-weights.ts';
+import { loadPretrainedWeights, matchPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
 
 const tensor = (name: string, number: number) => ({ name, shape: [1], data: Float32Array.of(number) });
 
@@ -39,6 +40,16 @@ describe('weights of an earlier job', () => {
       tensor('head/bias', 10),
       tensor('stem/bias', 1),
     ]);
+  });
+
+  it('come from the previous checkpoint if the last is damaged, and the report says so', async () => {
+    const damaged = path.join(context.checkpoints, 'old/1/step-11.safetensors');
+    await writeFile(damaged, 'damaged');
+    const model = { topology: {}, weights: [{ name: 'head/bias', layersName: 'head/bias' }] };
+    const layout = { tensors: [tensor('head/bias', 0)] };
+    const match = await matchPretrainedWeights({ source: 'job:base', context }, layout, model);
+    await rm(damaged);
+    assert.match(matchMessages(match, 'job:base')[1]!, /those of step 10, because \S+step-11.safetensors is unusable/);
   });
 
   it('are reported as missing, with the directory that was searched', async () => {

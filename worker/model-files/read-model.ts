@@ -68,5 +68,5 @@ export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTens
 }
 
 function unusable(file: string, reason: string): StorageError {
-  return new StorageError('unusable', `${file} cannot be exported: ${reason}`);
+  return new StorageError('unusable', `${file} is unusable: ${reason}`);
 }
