@@ -35,7 +35,7 @@ export class Completions {
 
   /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
-    this.#decoder ??= await planDecoder(this.#training);
+    this.#decoder ??= await this.#evaluator.whileCompiling(planDecoder(this.#training));
     if (this.#decoder === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
     const { tokenizer, prompts, maxNewTokens, length, plan } = this.#decoder;
     const { context, close } = this.#evaluator.open(1, plan);

@@ -1,4 +1,4 @@
-import { setImmediate as turn } from 'node:timers/promises';
+import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
@@ -32,6 +32,8 @@ export interface EvaluatorOptions {
 
 /** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
+/** Well below the smallest communication.timeoutSeconds. */
+const compilingVoteMs = 250;
 
 /** A pass over this rank's shard of the validation data. */
 interface Pass {
@@ -78,7 +80,7 @@ export class Evaluator {
         if (opened?.samples !== samples) {
           opened?.close();
           opened = undefined; // avoids a double close if planning throws
-          opened = this.open(samples, await this.#plannedFor(samples));
+          opened = this.open(samples, await this.whileCompiling(this.#plannedFor(samples)));
         }
         if (!this.joinBatch(isStopped)) return undefined;
         const { planned, context } = opened;
@@ -123,14 +125,32 @@ export class Evaluator {
     }
   }
 
+  /**
+   * Awaits a compilation that only some ranks need. With sharded weights, the others wait in a collective meanwhile,
+   * which would time out unless this rank keeps voting.
+   */
+  async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
+    if (this.#options.training.gathers === undefined) return await compiling;
+    const done = compiling.then(() => true);
+    while (!(await Promise.race([done, sleep(compilingVoteMs, false)]))) this.#sum({ isCompiling: true });
+    return await compiling;
+  }
+
   /** Whether any rank has a batch, and whether any has stopped. Without sharded weights, only this rank counts. */
   #vote(hasBatch: boolean, isStopped: boolean): { hasBatch: boolean; isStopped: boolean } {
+    if (this.#options.training.gathers === undefined) return { hasBatch, isStopped };
+    for (;;) {
+      const vote = this.#sum({ hasBatch, isStopped });
+      if (!vote.isCompiling) return vote;
+    }
+  }
+
+  #sum({ hasBatch = false, isStopped = false, isCompiling = false }) {
     const { training, context } = this.#options;
-    if (training.gathers === undefined) return { hasBatch, isStopped };
     const { validationVote } = shardingOf(training.buckets)!;
-    context.reducer.submitCounts(validationVote, Float32Array.of(Number(hasBatch), Number(isStopped)));
-    const [batches, stops] = context.reducer.awaitCounts(validationVote);
-    return { hasBatch: batches !== 0, isStopped: stops !== 0 };
+    context.reducer.submitCounts(validationVote, Float32Array.from([hasBatch, isStopped, isCompiling], Number));
+    const [batches, stops, compilations] = context.reducer.awaitCounts(validationVote);
+    return { hasBatch: batches !== 0, isStopped: stops !== 0, isCompiling: compilations !== 0 };
   }
 
   async close(): Promise<void> {

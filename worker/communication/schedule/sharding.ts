@@ -18,7 +18,7 @@ export interface Sharding {
   reduceScatters: readonly Bucket[];
   /** Tells all ranks that rank 0 needs a checkpoint. */
   checkpointVote: number;
-  /** Tells all ranks whether any has another batch to validate, or has to stop. */
+  /** Tells all ranks whether any has another batch to validate, has to stop, or is compiling. */
   validationVote: number;
 }
 
@@ -33,7 +33,7 @@ export function rowElements(columns: number): number {
 
 /** Appends the votes to the other buckets of a sharded step. */
 export function withVotes(buckets: readonly Bucket[]): Bucket[] {
-  const votes = [1, 2].map((elements, at) => ({ id: buckets.length + at, layer: 1, elements, parts: [] }));
+  const votes = [1, 3].map((elements, at) => ({ id: buckets.length + at, layer: 1, elements, parts: [] }));
   return [...buckets, ...votes.map((vote) => ({ ...vote, holdsCounts: true }))];
 }
 
