@@ -3,6 +3,7 @@ import { joinLocation } from '../storage/location.ts';
 import type { Content, Storage } from '../storage/storage.ts';
 import { storageError } from '../storage/storage-error.ts';
 import { modifiedMs, openFile, type ReadableFile, readBytes, withFile } from './file.ts';
+import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
 import { type AttemptLocation, attemptDirectory, bestName, listAttempts, throwIfFenced } from './job-directory.ts';
 import { removeOrphans } from './shard-files.ts';
 import { readLayout } from './tensor-file.ts';
@@ -73,9 +74,35 @@ export async function copyBest(file: string, options: Omit<WriteOptions, 'keep'>
   await writeBest(contentOf(source), options);
 }
 
-function contentOf(source: ReadableFile): Content {
+/**
+ * Makes a best model that {@link copyBest} has taken from another job refer to the frozen weights of this job. Their
+ * values are the same, but their digests depend on the number of shards.
+ * @param digests by the name of the weight
+ * @throws StorageError
+ */
+export async function relinkBest(
+  digests: ReadonlyMap<string, string>,
+  options: Omit<WriteOptions, 'keep'>,
+): Promise<void> {
+  const { storage } = options;
+  const file = await findBestModel(options, storage);
+  if (file === undefined) return;
+  await withFile(file, storage, async (source) => {
+    const layout = await readLayout(source);
+    if (!layout.ok || layout.value.frozen.every(({ name, sha256 }) => digests.get(name) === sha256)) return;
+    const old = await readBytes(source, 0, headBytes(await readBytes(source, 0, prefixBytes)));
+    const content = contentOf(source, old.length, withFrozenDigests(old, layout.value, digests));
+    await storage.write(file, content).catch((cause: unknown) => {
+      throw storageError(path.dirname(file), 'write the best model', cause);
+    });
+  });
+}
+
+/** The bytes of `source` from `offset` on, after `header`. */
+function contentOf(source: ReadableFile, offset = 0, header?: Uint8Array): Content {
   return async function* chunks() {
-    for (let at = 0; at < source.bytes; at += copyBytes)
+    if (header !== undefined) yield header;
+    for (let at = offset; at < source.bytes; at += copyBytes)
       yield await readBytes(source, at, Math.min(copyBytes, source.bytes - at));
   };
 }

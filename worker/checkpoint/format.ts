@@ -149,9 +149,24 @@ export function encodeCheckpoint(
     ...(model && { model: { ...model, weights: [...model.weights] } }),
     ...(history && { history: roundHistory(history) }),
   };
-  const header = safetensorsHeader(replicated(tensors), { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
+  return [checkpointHeader(replicated(tensors), info), ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
+}
+
+/** Replaces the digests of the frozen weights in a valid header. The data that follows it stays valid. */
+export function withFrozenDigests(header: Buffer, { tensors }: Layout, digests: ReadonlyMap<string, string>): Buffer {
+  const { __metadata__: metadata } = parse(header.toString('utf8', lengthBytes)) as {
+    __metadata__: { hayate: string };
+  };
+  const info = parse(metadata.hayate) as Metadata;
+  const frozen = info.frozen.map((each) => ({ ...each, sha256: digests.get(each.name) ?? each.sha256 }));
+  const stored = tensors.filter(({ offset }) => offset !== undefined);
+  return checkpointHeader(stored, { ...info, frozen });
+}
+
+function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata): Buffer {
+  const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
   header.write(headerDigest(header), lengthBytes + headerPrefix.length, 'latin1');
-  return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
+  return header;
 }
 
 /** Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. */

@@ -63,13 +63,16 @@ describe('checkpoints of a sharded state', function () {
   const files = (pattern: string) => globSync(`${directory}/job/**/${pattern}`).sort();
 
   /** One saver for each rank. The first failure ends all their all-gathers, as the end of an attempt does. */
-  async function openSavers(states: TrainingState[], { attempt = 1, storage = defaultStorage, keep = 2 } = {}) {
+  async function openSavers(
+    states: TrainingState[],
+    { attempt = 1, storage = defaultStorage, keep = 2, jobUid = 'job' } = {},
+  ) {
     const failed = Promise.withResolvers<never>();
     failed.promise.catch(() => {});
     const rounds = new Map<string, { values: string[]; done: PromiseWithResolvers<string[]> }>();
     const savers = states.map(({ frozen = [] }, rank) => {
       const handlers = { onSaved() {}, onFailure: failed.reject };
-      const saver = new Saver({ directory, jobUid: 'job', attempt, keep, storage, watch: (_, it) => it, ...handlers });
+      const saver = new Saver({ directory, jobUid, attempt, keep, storage, watch: (_, it) => it, ...handlers });
       saver.setModel(model, { tensors: frozen });
       const allGather = (channel: string, value: string) => {
         const round = rounds.get(channel) ?? { values: [], done: Promise.withResolvers() };
@@ -223,6 +226,23 @@ describe('checkpoints of a sharded state', function () {
     for (const tensor of await readWeights(best, '/')) {
       const { name, data } = await materialize(tensor);
       assertValues(name, 2, [data], { kernel: 20, bias: 3, stem: 10 }[name]!);
+    }
+  });
+
+  it('hand the best model and its frozen weights to a job with another number of shards', async () => {
+    await (await openSavers(buffers(layoutOf(20), 3))).save(1, 'saveBest');
+    const counts = [1, 2, 3];
+    for (const count of counts) {
+      const { save, saver } = await openSavers(buffers(layoutOf(20), count), { jobUid: `next-${count}` });
+      await saver.inheritBest({ directory, jobUid: 'job' });
+      await save(2);
+    }
+    rmSync(`${directory}/job`, { recursive: true });
+    for (const count of counts) {
+      const tensors = await readWeights(`${directory}/next-${count}/1/best.safetensors`, '/');
+      assert.equal(tensors.length, 3);
+      for (const { name, data } of await Promise.all(tensors.map(materialize)))
+        assertValues(name, 1, [data], { kernel: 20, bias: 3, stem: 10 }[name]!);
     }
   });
 

@@ -1,5 +1,5 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
-import { copyBest, findBestModel, inspectBestModel, writeBest } from '../checkpoint/best.ts';
+import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../checkpoint/best.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
 import type { History } from '../checkpoint/history.ts';
@@ -63,6 +63,8 @@ export class Saver {
   #next: Progress | undefined;
   /** Pending best model. It is written before the checkpoint that refers to it. */
   #best: Progress | undefined;
+  /** The stored best model may still refer to the frozen weights of another job. */
+  #hasInheritedBest = false;
   #model: SavedModel | undefined;
   #identity: JobIdentity | undefined;
   #frozen: FrozenWeights = { tensors: [] };
@@ -111,6 +113,7 @@ export class Saver {
   /** Copies the best model of the job that this one resumes from, unless it has its own. Throws StorageError. */
   async inheritBest(job: { directory: string; jobUid: string }): Promise<void> {
     const { storage } = this.#options;
+    this.#hasInheritedBest = true;
     const file = (await findBestModel(this.#options, storage)) ? undefined : await findBestModel(job, storage);
     if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later });
   }
@@ -279,6 +282,10 @@ export class Saver {
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
     const frozen = this.#frozen;
     frozen.stored ??= await writeFrozen(frozen.tensors, this.#options, storage, writers);
+    if (this.#hasInheritedBest) {
+      await relinkBest(new Map(frozen.stored.map((digest, at) => [frozen.tensors[at]!.name, digest])), this.#options);
+      this.#hasInheritedBest = false;
+    }
     const place = { directory: attemptDirectory(this.#options), stem: name.replace('.safetensors', ''), jobUid };
     const { digests, shards } = await writeShards(state.tensors, place, writers);
     if (writers?.rank) return undefined;
