@@ -69,6 +69,12 @@ describe('the report page', () => {
     assert.match(html, /stock TensorFlow\.js: 10\.0 KiB/);
   });
 
+  it('counts a weight that two layers share once', () => {
+    const { layers, tensors } = modelOf(dense());
+    const weights = [...layers.weights, { name: 'a/kernel', layersName: 'a_1/kernel' }];
+    assert.match(reportPage({ layers: { ...layers, weights }, tensors }, history), /has 7,850 parameters/);
+  });
+
   it('has a drawing canvas only if it supports every layer of the network', () => {
     const hasField = (program: string, ...layers: object[]) =>
       reportPage(modelOf(...layers), { ...history, program }).includes('<canvas');

@@ -91,7 +91,9 @@ function headline({ validations, spans }: History, isOfDigits: boolean): string 
 }
 
 function summary({ spans, workers, globalBatchSize }: History, { layers, tensors }: TrainedModel) {
-  const parameters = layers.weights.reduce((sum, { name }) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
+  const names = new Set(layers.weights.map(({ name }) => name));
+  for (const { name, isReference } of layers.pretrained?.weights ?? []) if (isReference) names.delete(name);
+  const parameters = [...names].reduce((sum, name) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
   const network = `The network has ${formatInteger(parameters)} parameters.`;
   const steps = sumOver(spans, () => 1);
   if (steps === 0) return network;
