@@ -128,9 +128,16 @@ function matches(pattern: string, extensions: RegExp): Match[] {
   const stats = statSync(pattern, { throwIfNoEntry: false });
   if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [{ file: pattern }];
   const found = stats === undefined ? globSync(pattern) : filesBelow(pattern, extensions);
-  if (found.length === 0) throw new ProgramError('badBatch', `no data files match ${path.resolve(pattern)}`);
   const folder = stats === undefined ? path.dirname(pattern.replace(/[*?[{].*/s, '*')) : pattern;
-  return found.sort().map((file) => ({ file, folder }));
+  if (found.length > 0) return found.sort().map((file) => ({ file, folder }));
+  const problem = `no data files match ${path.resolve(pattern)}`;
+  try {
+    statSync(folder);
+  } catch (cause) {
+    // From the cause, `hayate validate` knows that the files may be on a volume that only the workers have.
+    throw new ProgramError('badBatch', problem, { cause });
+  }
+  throw new ProgramError('badBatch', problem);
 }
 
 function filesBelow(directory: string, extensions: RegExp): string[] {
