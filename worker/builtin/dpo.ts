@@ -8,6 +8,7 @@ import { openChatTokenizer, openLanguageModel, textData, textParameters } from '
 
 const schema = textParameters.extend({
   chatTemplate: z.string().optional(),
+  attentionDropout: z.literal(0, 'must be 0, because DPO compares the model with its reference').default(0),
   beta: z.number().positive().default(0.1),
 });
 type Parameters = z.output<typeof schema>;
@@ -45,6 +46,10 @@ export default defineTraining<Parameters, Targets, Logits>({
   optimizer: (parameters) =>
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
   data: data.training,
+  exampleTargets: async ({ parameters, batchSize }) => {
+    const tokens = batchSize * (await data.sequenceLength(parameters));
+    return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
+  },
   validation: {
     data: data.validation,
     metrics: [

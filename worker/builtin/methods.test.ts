@@ -102,6 +102,10 @@ describe('fine-tuning methods', function () {
       );
     });
 
+    it('refuses attention dropout, which would make the reference model noisy', async () => {
+      await assert.rejects(open('dpo', 'llama3', pairs, { attentionDropout: 0.1 }), /attentionDropout.*must be 0/);
+    });
+
     it('names a row whose answers are equal', async () => {
       const { dataset } = await open('dpo', 'llama3', [...pairs, { prompt: 'a', chosen: 'b', rejected: 'b' }]);
       await assert.rejects(dataset, /line 3.*different values in the columns chosen and rejected/);

@@ -33,7 +33,7 @@ export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const labels = await classesOf(parameters);
+    const labels = await classesOf(parameters).catch(placeholderClasses);
     return build(tf, { sequenceLength: await data.sequenceLength(parameters), labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
@@ -52,6 +52,13 @@ async function openEncoder(parameters: Parameters) {
   const type = String(pretrained.config['model_type']);
   if (type === 'bert') return pretrained;
   throw modelError(parameters.model, `text-classification needs a model of type bert, not ${type}`);
+}
+
+/** A job for a cluster must also be validated on a machine that lacks its data. On a worker, `data` then fails. */
+function placeholderClasses(error: unknown): string[] {
+  for (let cause = error; cause instanceof Error; cause = cause.cause)
+    if ('code' in cause && cause.code === 'ENOENT') return ['LABEL_0', 'LABEL_1'];
+  throw error;
 }
 
 async function withClasses(open: typeof data.training, context: { parameters: Parameters }) {

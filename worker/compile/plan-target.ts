@@ -49,9 +49,16 @@ function oncePerNode(bytesOf: (node: Node) => number): (node: Node) => number {
   return (node) => known.get(node) ?? (known.set(node, bytesOf(node)).get(node) as number);
 }
 
-/** For predictions on a machine without the job's engine. */
-export function estimatedTarget(settings: EngineSettings, usesCollectives = false): PlanTarget {
-  if (settings.device === 'cpu') return { bytesOf: outputBytes, isEstimate: true };
+/**
+ * For predictions that compile nothing, as on a machine without the job's engine.
+ * @param isCompiled whether the job runs on XLA
+ */
+export function estimatedTarget(
+  settings: EngineSettings,
+  usesCollectives = false,
+  isCompiled = settings.device === 'gpu',
+): PlanTarget {
+  if (!isCompiled) return { bytesOf: outputBytes, isEstimate: true };
   return {
     bytesOf: estimatedSegmentBytes,
     isEstimate: true,

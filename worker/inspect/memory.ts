@@ -3,16 +3,19 @@ import { hostBytes, parameterCount, planTraining } from '../compile/build.ts';
 import { readAheadBytes } from '../compile/host-memory.ts';
 import type { PlanTarget } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
+import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
+import { quantizedShapes } from '../program/pretrained.ts';
 import type { Prediction } from './prediction.ts';
 import { predictTradeOff } from './trade-off.ts';
 
 type MemoryPrediction = Pick<
   Prediction,
   | 'parameters'
+  | 'frozenParameters'
   | 'layers'
   | 'peakBytes'
   | 'baseBytes'
@@ -45,8 +48,13 @@ export async function predictMemory(
   await check?.(planned);
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
+  const quantized = quantizedShapes(planned.model.pretrained);
   return {
     parameters: parameterCount(planned.captured),
+    frozenParameters: (planned.initializers.frozen ?? []).reduce(
+      (sum, { name, shape }) => sum + elementsOf(quantized.get(name) ?? shape),
+      0,
+    ),
     layers: graph.layerCount,
     peakBytes: peakBytes(planned),
     baseBytes: plan.baseBytes,

@@ -86,10 +86,13 @@ export async function predict(
     const duration = data && epochs !== undefined ? { epochs, steps: totalSteps(training, data.samples) } : undefined;
     // Checking the inputs needs no exact sizes, which would take a compilation.
     const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
-    const target = isEstimate ? estimatedTarget(settings, usesCollectives(env)) : targetOf(engine);
+    const isCompiled = settings.device === 'gpu' || engine?.compiler !== undefined;
+    const estimated = estimatedTarget(settings, settings.device === 'gpu' && usesCollectives(env), isCompiled);
+    const target = isEstimate ? estimated : targetOf(engine);
+    const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
     const request = {
       program,
-      example: data?.example,
+      example: data?.example ?? (targets && { x: {}, ...targets }),
       parameters,
       batchSize,
       seed: training.seed,
@@ -126,6 +129,7 @@ export async function predict(
         options: options.scaling,
         request,
         engine,
+        target: estimated,
         openData: async () => data ?? (await ProgramData.open(loaded, context)),
         settings,
         communication,

@@ -23,7 +23,9 @@ export interface Prediction {
   settings: EngineSettings;
   /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
   engine: EngineName | undefined;
+  /** Those that training changes. */
   parameters: number;
+  frozenParameters: number;
   layers: number;
   peakBytes: number;
   /** The part of the peak that is always in use: weights, optimizer state, constants and gradient buffers. */

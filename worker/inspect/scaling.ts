@@ -5,7 +5,7 @@ import { withGradientType } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { awaitsAll, planTraining } from '../compile/build.ts';
-import { estimatedTarget } from '../compile/plan-target.ts';
+import type { PlanTarget } from '../compile/plan-target.ts';
 import type { ProgramData } from '../data/program-data.ts';
 import type { Engine, EngineSettings } from '../engine/engine.ts';
 import { failureOf } from '../errors/classify.ts';
@@ -18,6 +18,8 @@ export interface ScalingRequest {
   request: Parameters<typeof planTraining>[0];
   /** The workers' engine, if it is available locally. */
   engine: Engine | undefined;
+  /** An estimate of the engine. */
+  target: PlanTarget;
   openData: () => Promise<ProgramData>;
   settings: EngineSettings;
   /** Ranks on one host share a link. */
@@ -39,10 +41,7 @@ const localBitsPerSecond = { cpu: 16e9, gpu: 2960e9 };
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const { options, request, settings, communication, ranksPerHost } = input;
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
-  const planned = await planTraining(
-    { ...request, singleRank: false, budgetBytes: undefined },
-    estimatedTarget(settings, input.usesCollectives),
-  );
+  const planned = await planTraining({ ...request, singleRank: false, budgetBytes: undefined }, input.target);
   const { captured: graph, buckets, optimizer } = planned;
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,

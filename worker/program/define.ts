@@ -336,6 +336,13 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   optimizer: (parameters: P) => OptimizerOptions;
   /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */
   data: (context: DataContext<P>) => Dataset | Promise<Dataset>;
+  /**
+   * The targets of a batch, with any values. A loss function takes their types and shapes from the first batch, and
+   * `hayate validate` and `hayate plan` from this on a machine without the data. Default: `y` is like the prediction.
+   */
+  exampleTargets?: (
+    context: Pick<DataContext<P>, 'parameters' | 'batchSize'>,
+  ) => Pick<Batch, 'y' | 'sampleWeight'> | Promise<Pick<Batch, 'y' | 'sampleWeight'>>;
   /** How many distinct corrupt samples each rank may skip, with a warning, before the job fails. Default: 0. */
   maxSkippedSamples?: number;
   /** Default: no validation. */

@@ -136,6 +136,7 @@ const programSchema = options(
     callbacks: callable(
       'must be a function: () => ({ onMetrics, onEnd }); validation: { everySteps, patience } stops early',
     ).optional(),
+    exampleTargets: callable('must be a function: ({ batchSize }) => ({ y: new Int32Array(batchSize) })').optional(),
     maxSkippedSamples: z.int('must be an integer').min(0, 'must be at least 0').optional(),
     loss: lossSchema,
     validation: validationSchema,

@@ -13,6 +13,7 @@ const onCpu: Prediction = {
   settings: { device: 'cpu', precision: 'float32' },
   engine: 'wasm',
   parameters: 1000,
+  frozenParameters: 0,
   layers: 3,
   peakBytes: 100 * mib,
   baseBytes: 10 * mib,
@@ -44,6 +45,13 @@ describe('predictionLines', () => {
     assert.match(shown, /predicted peak per worker \(an estimate\)/);
     assert.match(shown, /budget {4}128 MiB, which fits about 40 samples per worker/);
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
+  });
+
+  it('counts frozen parameters separately', () => {
+    assert.match(
+      text({ ...onCpu, frozenParameters: 9000 }),
+      /1000 parameters in 3 layers, besides 9000 that are frozen/,
+    );
   });
 
   it('shows device, precision and memory per worker', () => {
@@ -107,6 +115,7 @@ describe('predictionEvent', () => {
       precision: 'tf32',
       engine: null,
       parameters: 1000,
+      frozenParameters: 0,
       layers: 3,
       peakAt: 'Conv2D → [64, 8] (layer 1, forward)',
       choices: [],

@@ -8,12 +8,13 @@ export function predictionLines(prediction: Prediction): string[] {
   const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
+  const frozen = prediction.frozenParameters > 0 ? `, besides ${prediction.frozenParameters} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;
   return [
     `${name}: ${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
     ...(duration ? [row('duration', `${count(duration.epochs, 'epoch')} in ${count(duration.steps, 'step')}`)] : []),
-    row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}`),
+    row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}${frozen}`),
     row('device', deviceText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),
     row(
