@@ -167,6 +167,12 @@ describe('fine-tuning methods', function () {
       assert.ok(!allTensors(state).some(({ name }) => name.startsWith('reference/')));
     });
 
+    it('starts DPO at ln 2 if a linear module is trained in full @native', async () => {
+      const more = { quantization: 'nf4', lora: { modulesToSave: ['down_proj'] }, beta: 0.5 };
+      const { losses } = await (await open('dpo', 'llama3', reference.dpo['texts']!.rows, more)).train('xla');
+      assertClose(losses, [Math.LN2]);
+    });
+
     it('needs LoRA and XLA', async () => {
       const train = async (more: object) => await (await open('causal-lm', 'llama3', rows, more)).train();
       await assert.rejects(train({ quantization: 'nf4' }), /quantized weights cannot be trained; add lora/);

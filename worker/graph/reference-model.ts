@@ -40,9 +40,15 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
   const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
+  // QLoRA does not quantize `modulesToSave`. If the reference did, the models would differ before the first step.
+  const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))
-    .map((mapping): WeightMapping => ({ ...mapping, name: referenceName(mapping.name), isReference: true }));
+    .map(({ quantized, ...mapping }): WeightMapping => {
+      const isSaved = isQlora && mappings.get(mapping.name)?.role === 'saved';
+      const name = referenceName(mapping.name);
+      return { ...mapping, ...(quantized && !isSaved && { quantized }), name, isReference: true };
+    });
   return {
     info: { ...policy, weights: [...policy.weights, ...own] },
     referenceLayers: new Set(layersOf.get(reference)),
