@@ -19,6 +19,7 @@ import {
   transpose,
   unstack,
 } from '../stablehlo/movement.ts';
+import { convert, widestType } from '../stablehlo/types.ts';
 import { axisOf, type Context, type Inputs, type Lowerings } from './lowering.ts';
 
 type List = { tensors: [Tensor, ...Tensor[]] };
@@ -99,11 +100,33 @@ function updateRow({ x, row, index }: Inputs<'x' | 'row' | 'index'>): Tensor {
   return x.builder.op('dynamic_update_slice', [x, row, index, x.builder.constant(0, 'i32')], x);
 }
 
+/**
+ * XLA's CPU plugin fuses the producers of a concatenation into one scalar loop, which is many times slower than a copy.
+ * A gradient buffer is therefore written one part at a time.
+ */
+function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Context): Tensor {
+  const length = tensors.reduce((sum, { shape }) => sum + shape[0]!, 0);
+  const isLargeVector = tensors[0].shape.length === 1 && length >= minCopiedElements;
+  if (platform !== 'cpu' || !isLargeVector) return concatenate(tensors, axisOf(axis, tensors[0].shape.length));
+  let [whole, offset] = [builder.constant(0, widestType(tensors), [length]), 0];
+  for (const part of tensors) {
+    whole = builder.op(
+      'dynamic_update_slice',
+      [whole, convert(part, whole.type), builder.constant(offset, 'i32')],
+      whole,
+    );
+    offset += part.shape[0]!;
+  }
+  return whole;
+}
+
+const minCopiedElements = 2 ** 16;
+
 /** Shape and data movement kernels. */
 export const shapes: Lowerings = {
   BatchToSpaceND: batchToSpace,
   BroadcastArgs: broadcastArgs,
-  Concat: ({ tensors }: List, { axis }: Axis) => concatenate(tensors, axisOf(axis, tensors[0].shape.length)),
+  Concat: concat,
   ExpandDims: ({ input }: Inputs<'input'>, { dim }: { dim: number }) =>
     stack([input], axisOf(dim, input.shape.length + 1)),
   Identity: ({ x }: Inputs<'x'>) => x,

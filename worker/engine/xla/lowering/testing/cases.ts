@@ -116,6 +116,7 @@ export const additionalCases: readonly KernelCase[] = [
   of('BitwiseAnd', { a: ints(99, 5), b: ints(99, 5) }),
   of('BroadcastArgs', { s0: integers(2, 1, 3), s1: integers(4, 1) }),
   of('Concat', { tensors: [t(2, 0), t(2, 3)] }, { axis: -1 }),
+  of('Concat', { tensors: [t(40_000), t(3), t(30_000)] }, { axis: 0 }),
   of('GatherV2', { x: t(2, 3, 4, 2), indices: ints(4, 2, 5) }, { axis: 2, batchDims: 1 }),
   of('GatherV2', { x: t(2, 3, 4), indices: ints(3, 2, 5) }, { axis: -2, batchDims: 0 }),
   of('GatherV2', { x: ints(9, 2, 3), indices: ints(3) }, { axis: 1, batchDims: 0 }),
