@@ -27,7 +27,7 @@ describe('buildTraining', () => {
     const others = [
       await build({}, 4),
       await build({}, 8, false),
-      await build({ loss: 'meanSquaredError' }),
+      await build({ loss: 'hinge' }),
       await build({ optimizer: () => ({ kind: 'adam', learningRate: 0.0123 }) }),
       await build({
         model: async (tf, parameters) => {
@@ -64,7 +64,7 @@ describe('buildTraining', () => {
       );
       return await tf.loadLayersModel(tf.io.fromMemory(made.artifacts!));
     };
-    const { initial } = await build({ model: load, loss: 'meanSquaredError' });
+    const { initial } = await build({ model: load, loss: 'hinge' });
     assert.deepEqual(initial.tensors[0]?.data, Float32Array.of(0.25, 0.25, 0.25));
   });
 

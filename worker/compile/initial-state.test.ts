@@ -14,7 +14,7 @@ const requestFor = (model: TrainingProgram['model']) => {
   const program: TrainingProgram = {
     ...plain,
     model,
-    loss: 'meanSquaredError',
+    loss: 'hinge',
     optimizer: () => ({ kind: 'adam', learningRate: 0.1 }),
   };
   return { program, parameters: {}, batchSize: 2, seed: 3, recycling: true };
