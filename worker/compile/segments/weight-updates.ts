@@ -96,7 +96,7 @@ export class WeightUpdates {
     return updated as LocalId;
   }
 
-  /** A shard's contribution to {@link Operands.lambNorms}. Changes nothing. */
+  /** A shard's partial sums of {@link Operands.lambNorms}. Changes nothing. */
   lambNorms(segment: SegmentBuilder, variable: Variable, operands: Operands): LocalId {
     const { kernel, inputs, attrs } = this.#optimizerCall(segment, variable, operands);
     return segment.call(kernel, inputs, { ...scalar, shape: [2] }, { ...attrs, returnsLambNorms: true });

@@ -103,7 +103,7 @@ function updateRule(state: State, step: UpdateStep): Update {
  * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds the per-step
  * values: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
  * A non-finite gradient makes its element of the variable NaN, so that it can be detected without a reduction.
- * With `returnsLambNorms`, it returns only a shard's contribution to the input `lambNorms`.
+ * With `returnsLambNorms`, it returns only a shard's partial sums of the input `lambNorms`.
  */
 function applyOptimizer(
   inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm' | 'lambNorms'> & { slots?: Tensor[] },
