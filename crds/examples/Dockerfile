@@ -1,2 +1,2 @@
-FROM registry.example.com/ml/hayate-worker:0.1.0
+FROM registry.example.com/ml/hayate-worker:0.2.0
 COPY custom-program.ts .

@@ -70,9 +70,7 @@ describe('version skew between operator and worker', () => {
       const run = beginRun(parsed.config, 'xla', { device: 'gpu', precision: 'tf32' });
       const report = workerReport({ ...run, step: 120 });
       const termination = { class: 'program', reason: 'Threw', message: 'x is not defined' } as const;
-      // The fixture of 0.1 names an engine that no longer exists. Operators accept any name.
-      const expected = { ...message, report: { ...(message['report'] as object), engine: 'xla' } };
-      assert.partialDeepStrictEqual(JSON.parse(terminationText(termination, 0, report)), expected);
+      assert.partialDeepStrictEqual(JSON.parse(terminationText(termination, 0, report)), message);
     });
   }
 });
