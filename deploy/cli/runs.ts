@@ -1,5 +1,6 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { Redactor } from '@hayate/crds/redact.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { formatMetrics, formatSeconds } from '@hayate/worker/format.ts';
 import { count, displayPath } from './format.ts';
@@ -26,7 +27,12 @@ interface Result {
 }
 
 /** Saves what `hayate runs` lists. A run goes on without that if the disk is full. */
-export function recordJobs(run: string, jobs: readonly TrainingJob[], results: readonly JobResult[]): void {
+export function recordJobs(
+  run: string,
+  jobs: readonly TrainingJob[],
+  results: readonly JobResult[],
+  env: NodeJS.ProcessEnv,
+): void {
   const records = jobs.map(({ metadata, spec: { training } }): JobRecord => {
     const ended = results.find(({ state }) => state.name === metadata.name && state.namespace === metadata.namespace);
     const { parameters, globalBatchSize } = training;
@@ -38,13 +44,22 @@ export function recordJobs(run: string, jobs: readonly TrainingJob[], results: r
       loss,
       validation: validation?.metrics,
     };
-    return { job: metadata.name, parameters, globalBatchSize, result };
+    return { job: metadata.name, parameters: redacted(parameters, env), globalBatchSize, result };
   });
   try {
     writeFileSync(join(run, recordsFile), JSON.stringify(records));
   } catch {
     // The workers report a full disk.
   }
+}
+
+/** A parameter with a name such as `apiKey` is as secret as an environment variable with that name. */
+function redacted<T>(parameters: T, env: NodeJS.ProcessEnv): T {
+  const texts = (value: unknown, path: string): [string, string][] =>
+    typeof value === 'string'
+      ? [[path, value]]
+      : Object.entries(value ?? {}).flatMap(([key, each]) => texts(each, `${path}.${key}`));
+  return new Redactor({ ...env, ...Object.fromEntries(texts(parameters, 'parameters')) }).value(parameters);
 }
 
 /** Prints the jobs of all local runs, oldest first. @returns the exit status */

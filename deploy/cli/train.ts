@@ -14,6 +14,7 @@ import { displayPath, logTail } from './format.ts';
 import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
 import { jsonOutput, type Output, type Terminal, textOutput } from './output.ts';
+import { withOverride } from './overrides.ts';
 import { directReports } from './progress/direct-reports.ts';
 import { type FollowedJob, followJobs } from './progress/follow.ts';
 import { lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
@@ -38,6 +39,7 @@ export interface TrainRequest {
 
 /** How long workers get to exit if they have nothing to save. */
 const graceMs = { finished: 3000, interrupted: 1500 };
+const savingSeconds = 3600;
 const tailLines = 12;
 
 /**
@@ -92,13 +94,20 @@ export async function train(
   }
 }
 
-/** Workers stop saving at the end of their pod's grace period. */
-function savingMs(training: readonly FollowedJob[]): number {
-  const seconds = training.map(({ job }) =>
-    Number(job.spec.workers.template?.spec?.['terminationGracePeriodSeconds'] ?? 30),
-  );
-  return 1000 * Math.max(...seconds);
+/**
+ * Workers stop saving at the end of their pod's grace period. Its default of 30 s protects the nodes of a cluster. Here
+ * it would only cost a large job its checkpoint, and a user who does not want to wait can press Ctrl-C again.
+ */
+function withTimeToSave(job: TrainingJob): TrainingJob {
+  if (gracePeriodSecondsOf(job) !== undefined) return job;
+  const path = ['spec', 'workers', 'template', 'spec', 'terminationGracePeriodSeconds'];
+  return withOverride(job, { path, value: savingSeconds }) as TrainingJob;
 }
+
+const gracePeriodSecondsOf = ({ spec }: TrainingJob) => spec.workers.template?.spec?.['terminationGracePeriodSeconds'];
+
+const savingMs = (training: readonly FollowedJob[]) =>
+  1000 * Math.max(...training.map(({ job }) => Number(gracePeriodSecondsOf(job))));
 
 /** What each interrupted job has saved, and how to go on from there. */
 function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: readonly FollowedJob[]): string[] {
@@ -138,14 +147,14 @@ async function trainOn(
     const ranks = readReports(cluster.directory, followed.job.metadata.uid);
     const result = resultOf(followed, (terminal.now() - startedMs) / 1000, ranks);
     results.push(result);
-    recordJobs(cluster.directory, created, results);
+    recordJobs(cluster.directory, created, results, process.env);
     output.finished(result, failureTail(result, cluster.directory));
   };
   for (const object of configuration) {
     await apply(cluster, configurationResource(object.kind), object);
   }
-  for (const { object } of jobs) created.push(await apply(cluster, resource, object));
-  recordJobs(cluster.directory, created, results);
+  for (const { object } of jobs) created.push(await apply(cluster, resource, withTimeToSave(object)));
+  recordJobs(cluster.directory, created, results, process.env);
   return await followJobs({
     client: cluster.client,
     jobs: created,

@@ -171,10 +171,16 @@ export class KubeClient {
     return response.body.text();
   }
 
-  /** Yields the lines of a container's log until it exits. */
-  async *followLog(namespace: string, name: string, container: string, signal: AbortSignal): AsyncGenerator<string> {
+  /** Yields the lines of a container's log until it exits, each after its timestamp and a space. */
+  async *followLog(
+    namespace: string,
+    name: string,
+    options: { container: string; sinceTime: string | undefined },
+    signal: AbortSignal,
+  ): AsyncGenerator<string> {
     const path = pathOf(podResource, namespace, name, 'log');
-    const { body } = await this.#send('GET', path, { query: { container, follow: 'true' }, signal, bodyTimeoutMs: 0 });
+    const query = { ...options, follow: 'true', timestamps: 'true' };
+    const { body } = await this.#send('GET', path, { query, signal, bodyTimeoutMs: 0 });
     let rest = '';
     for await (const chunk of body.setEncoding('utf8') as AsyncIterable<string>) {
       const lines = (rest + chunk).split('\n');

@@ -3,6 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
+import { invalidSamples } from '@hayate/crds/testing/corpus.ts';
+import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { readFlags } from '@hayate/operator/flags.ts';
 import { parse } from 'yaml';
 import { describeChart, findObject, helm, type Rendered, render, set } from './helm.ts';
@@ -72,6 +74,17 @@ describeChart('the chart', () => {
         ['--set', `images.registry=registry.test,jobDefaults.template.spec.${value}`],
       );
       assert.ok(!ok && /jobDefaults|propertyName 'nodeSelecter'/.test(text), `${value}: ${text}`);
+    }
+  });
+
+  it('rejects the fields of job defaults that the operator would reject at startup', () => {
+    const templates = invalidSamples.filter(({ field = '' }) =>
+      /^spec.workers.template(.spec.restartPolicy)?$/.test(field),
+    );
+    assert.ok(templates.length >= 7);
+    for (const { what, manifest } of templates) {
+      const { template } = (manifest as TrainingJob).spec.workers;
+      assert.throws(() => render({ jobDefaults: { template } }), /Remove from jobDefaults.template/, what);
     }
   });
 

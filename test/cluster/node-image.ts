@@ -28,8 +28,9 @@ export async function buildNodeImage(buildah: Buildah, image: string): Promise<v
   try {
     const debian = path.join(context, 'debian.tar');
     await execute('mmdebstrap', ['--variant=minbase', '--include=ca-certificates', 'bookworm', debian]);
-    const { stdout: packages } = await execute('npm', ['root', '--global']);
-    copy(path.join(packages.trim(), 'npm'), 'usr/local/lib/node_modules/npm');
+    // `npm root --global` is relative to the running Node, which may be the one in node_modules.
+    const { stdout: npmCli } = await execute('sh', ['-c', 'realpath "$(command -v npm)"']);
+    copy(path.resolve(npmCli.trim(), '../..'), 'usr/local/lib/node_modules/npm');
     copy(process.execPath, 'usr/local/bin/node');
     copy(path.resolve(process.execPath, '../../include'), 'usr/local/include');
     copy(caBundle, caBundle);

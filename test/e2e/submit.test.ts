@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { copyFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, copyFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
@@ -16,6 +16,7 @@ describe('hayate submit @e2e', function () {
   before(async () => {
     cluster = await freshCluster();
     copyFileSync(new URL('./programs/small.ts', import.meta.url), path.join(cluster.directory, 'small.ts'));
+    appendFileSync(path.join(cluster.directory, 'small.ts'), "console.log('the program was loaded');\n");
   });
   after(() => cluster.remove());
 
@@ -43,6 +44,7 @@ describe('hayate submit @e2e', function () {
   it('uploads the program, reports like `hayate run`, and leaves a finished job unchanged', async () => {
     const { status, text } = await submit('sent', 20, 0);
     assert.equal(status, 0, text);
+    assert.match(text, /^the program was loaded$/m);
     const [digest = ''] = digests(cluster, 'sent');
     assert.match(text, new RegExp(`weights +${digest.slice(0, 16)}, identical on all 2 ranks`));
     const { metadata, spec } = await jobOf(cluster, 'sent');

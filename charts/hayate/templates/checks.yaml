@@ -20,3 +20,30 @@
 {{- fail (printf "\n\nAn operator already watches all namespaces of this cluster: release %q in namespace %q. Upgrade that one, or uninstall it first; running jobs are not affected.\n" $name $namespace) }}
 {{- end }}
 {{- end }}
+
+{{- /* The operator would refuse these too, but only once its pods start. The rules are those of crds/workers.ts. */}}
+{{- $template := .Values.jobDefaults.template | default dict }}
+{{- $pod := $template.spec | default dict }}
+{{- $worker := $pod.containers | default list | first | default dict }}
+{{- $reserved := list }}
+{{- range $label, $_ := dig "metadata" "labels" dict $template }}
+{{- if regexMatch "^(app.kubernetes.io/(name|instance|component|managed-by)|hayate.dev/(job|attempt|worker-index))$" $label }}
+{{- $reserved = append $reserved (print "the label " $label) }}
+{{- end }}
+{{- end }}
+{{- range $pod.containers }}
+{{- range .env }}
+{{- if hasPrefix "HAYATE_" (.name | default "") }}{{ $reserved = append $reserved (print "the variable " .name) }}{{ end }}
+{{- end }}
+{{- end }}
+{{- range $worker.ports }}
+{{- if has .name (list "control" "metrics") }}{{ $reserved = append $reserved (print "the port " .name) }}{{ end }}
+{{- end }}
+{{- $reserved = concat $reserved (keys (pick $pod "hostname" "subdomain") (pick $worker "readinessProbe") | sortAlpha) }}
+{{- if ne (dig "restartPolicy" "Never" $pod) "Never" }}{{ $reserved = append $reserved "restartPolicy" }}{{ end }}
+{{- if ne (dig "terminationMessagePath" "/dev/termination-log" $worker) "/dev/termination-log" }}
+{{- $reserved = append $reserved "terminationMessagePath" }}
+{{- end }}
+{{- if $reserved }}
+{{- fail (printf "\n\nRemove from jobDefaults.template what the operator sets itself: %s.\n" (join ", " $reserved)) }}
+{{- end }}

@@ -133,6 +133,11 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
 /** Updates the state from a line of rank 0's log. */
 export function observeLog(state: JobState, line: LogLine): Observation {
   if (line.kind === 'validation') return observeValidation(state, line.validation);
+  if (line.kind === 'denied') {
+    const next = { ...state };
+    const message = "the program's output is not shown without the permission to read pods/log";
+    return { state: next, events: newWarnings(next, [{ reason: 'LogDenied', message }]) };
+  }
   return { state, events: line.kind === 'output' ? [{ event: 'output', job: state.name, text: line.text }] : [] };
 }
 

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
-import { formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { digits, formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { count, memoryRequest } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
@@ -76,7 +76,9 @@ function trainingText(state: JobState, first: FinalReport): string {
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
   const { steps, seconds } = first.trained;
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
-  return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${loss} (${engineText(first)})`;
+  const { tokensPerSecond } = state.report ?? {};
+  const tokens = tokensPerSecond === undefined ? '' : `, ${digits(tokensPerSecond)} tokens/s`;
+  return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${tokens}${loss} (${engineText(first)})`;
 }
 
 /** Data stalls below this fraction of the training time are not reported. */

@@ -9,9 +9,11 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 export type LogLine =
   | { kind: 'output'; text: string }
   | { kind: 'validation'; validation: LoggedValidation }
+  /** The user may not read the log. */
+  | { kind: 'denied' }
   | { kind: 'other' };
 
-export function parseLogLine(text: string): LogLine {
+function parseLogLine(text: string): LogLine {
   const entry = jsonOf(text);
   if (typeof entry?.level !== 'number' || typeof entry.time !== 'string') return { kind: 'output', text };
   const validation = loggedValidation.safeParse(entry.validation).data;
@@ -33,29 +35,29 @@ const retryMs = 200;
 /** The stream of a container that has exited ends by itself, unless its node is unreachable. */
 const drainMs = 3000;
 
-/** Streams the log of one pod, from when its container starts until it exits. */
+/**
+ * Streams the log of one pod, from when its container starts until `close`. Load balancers and restarts of the API
+ * server end such streams, often like the end of a log. The stream is therefore always reopened, after its last line.
+ */
 export class WorkerLog {
   readonly pod: string;
-  /** Whether lines arrive. Otherwise the container has not started, or the user may not read its log. */
+  /** Whether lines arrive. Otherwise the container has not started, or its log cannot be read. */
   isStreaming = false;
   readonly #closing = new AbortController();
   readonly #closed = new AbortController();
+  readonly #open: (sinceTime: string | undefined) => AsyncIterable<string>;
+  readonly #onLine: (line: LogLine) => void;
   readonly #ended: Promise<void>;
+  /** The latest timestamp, and how many lines had it. */
+  #last: { time: string; lines: number } | undefined;
 
   constructor(client: Pick<KubeClient, 'followLog'>, job: TrainingJob, pod: string, onLine: (line: LogLine) => void) {
     this.pod = pod;
-    const read = async () => {
-      for await (const text of client.followLog(
-        job.metadata.namespace,
-        pod,
-        workerContainer(job),
-        this.#closed.signal,
-      )) {
-        this.isStreaming = true;
-        onLine(parseLogLine(text));
-      }
-    };
-    this.#ended = this.#retry(read).finally(() => (this.isStreaming = false));
+    const container = workerContainer(job);
+    this.#open = (sinceTime) =>
+      client.followLog(job.metadata.namespace, pod, { container, sinceTime }, this.#closed.signal);
+    this.#onLine = onLine;
+    this.#ended = this.#follow().finally(() => (this.isStreaming = false));
   }
 
   /** Waits for the remaining lines of a pod that has exited, unless `signal` has aborted. */
@@ -66,13 +68,33 @@ export class WorkerLog {
     this.#closed.abort();
   }
 
-  async #retry(read: () => Promise<void>): Promise<void> {
+  async #follow(): Promise<void> {
     for (let delayMs = retryMs; ; delayMs = Math.min(1.5 * delayMs, 10 * retryMs)) {
       const isLast = this.#closing.signal.aborted;
-      const error = await read().catch((cause: unknown) => cause);
-      const isDenied = error instanceof ApiError && [401, 403].includes(error.code);
-      if (this.isStreaming || isDenied || isLast) return;
+      const error = await this.#read().catch((cause: unknown) => cause);
+      if (error instanceof ApiError) {
+        if (error.code === 403) return this.#onLine({ kind: 'denied' });
+        this.isStreaming = false;
+      }
+      if (isLast) return;
       await sleep(delayMs, undefined, { signal: this.#closing.signal }).catch(() => {});
+    }
+  }
+
+  /** The API server rounds `sinceTime` down to seconds, so a reopened stream starts with lines that were shown. */
+  async #read(): Promise<void> {
+    let shown = this.#last && { ...this.#last };
+    for await (const line of this.#open(shown?.time)) {
+      this.isStreaming = true;
+      // Timestamps have a fixed width, so they can be compared as text.
+      const time = line.split(' ', 1)[0]!;
+      if (shown && (time < shown.time || (time === shown.time && shown.lines-- > 0))) continue;
+      shown = undefined;
+      if (time === this.#last?.time) this.#last.lines++;
+      // The kubelet also writes its own errors to the stream, without a timestamp.
+      else if (!Number.isNaN(Date.parse(time))) this.#last = { time, lines: 1 };
+      else continue;
+      this.#onLine(parseLogLine(line.slice(time.length + 1)));
     }
   }
 }

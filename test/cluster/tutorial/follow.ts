@@ -1,6 +1,6 @@
 /** Runs the commands of the cluster tutorial in the test node's network. Started by tutorial.test.ts. */
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempDisposableSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { version } from '@hayate/crds/version.ts';
@@ -13,6 +13,8 @@ import { emptyPanels } from '../../dashboards/panels.ts';
 import { findPrometheus, prometheusMissing } from '../../dashboards/prometheus.ts';
 import { tutorialBlocks } from '../../package/tutorial.ts';
 import { client, dist, kubectl, registry, run, waitForSuccess } from '../kubernetes.ts';
+import { stop } from '../scheduling/control-plane.ts';
+import { installKueue, spawnKueue } from '../scheduling/kueue.ts';
 
 const [python, snapshot = '', onlinePid] = process.argv.slice(2);
 const tutorial = 'fine-tune-on-a-cluster';
@@ -23,6 +25,8 @@ const closing = <T extends { close(): unknown }>(resource: T) =>
   stack.adopt(resource, async () => void (await resource.close()));
 closing(client);
 const directory = stack.use(mkdtempDisposableSync(path.join(tmpdir(), 'hayate-tutorial-'))).path;
+await installKueue();
+stack.adopt(await spawnKueue(), stop);
 const s3 = closing(await startS3Server(nodeAddress));
 const hub = closing(new HubServer(snapshot, { owner: 'HuggingFaceTB', sha: path.basename(snapshot) }));
 const targets = path.join(directory, 'targets.json');
@@ -40,16 +44,33 @@ npm() { online npm "$@"; }
 python3() { online ${python} "$@"; }
 `;
 
-const from = Math.floor(Date.now() / 1000);
-let output = '';
-for (const block of tutorialBlocks(tutorial, 'sh')) {
+async function shell(block: string): Promise<string> {
   console.log(block);
-  output = await run('bash', ['-euc', prelude + block]);
+  const output = await run('bash', ['-euc', prelude + block]);
   console.log(output);
+  return output;
 }
-assert.ok(output.endsWith(tutorialBlocks(tutorial, 'text')[0]!), output);
-assert.equal((await waitForSuccess('smollm2')).attempt, 2);
-assert.match(await kubectl('logs', 'smollm2-w1-a2'), /from step [1-9]/);
-const selection = { namespace: 'default', job: 'smollm2', from, to: Math.ceil(Date.now() / 1000) };
+
+const from = Math.floor(Date.now() / 1000);
+const blocks = tutorialBlocks(tutorial, 'sh');
+for (const block of blocks.slice(0, -3)) await shell(block);
+const [submit, kill, talk] = blocks.slice(-3) as [string, string, string];
+const [submitted] = await Promise.all([shell(submit), shell(kill)]);
+assert.match(submitted, /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks/);
+const answer = await shell(talk);
+assert.ok(answer.endsWith(tutorialBlocks(tutorial, 'text')[0]!), answer);
+
+const status = await waitForSuccess('chat');
+assert.equal(status.attempt, 2);
+assert.equal(status.progress?.sharding, 'Full');
+assert.match(await kubectl('logs', 'chat-w1-a2'), /from step [1-9]/);
+const workloads = await kubectl('get', 'workloads', '--output=jsonpath={.items[*].status.admission.clusterQueue}');
+assert.equal(workloads, 'training');
+const selection = { namespace: 'default', job: 'chat', from, to: Math.ceil(Date.now() / 1000) };
 for (const [name, dashboard] of dashboards())
   assert.deepEqual(await emptyPanels(prometheus, dashboard, selection), [], name);
+
+const guide = readFileSync(new URL('../../../docs/guides/multi-node.md', import.meta.url), 'utf8');
+const [, check = ''] = /only on CPUs:\s+```\n(.*?)```/s.exec(guide) ?? [];
+const report = await shell(check.replace('crds/', 'node_modules/hayate/crds/'));
+assert.match(report, /The loss should fall[^]*tokens\/s, last loss 1\.[345][^]*identical on all 4 ranks/);

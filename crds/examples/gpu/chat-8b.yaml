@@ -1,0 +1,24 @@
+# Fine-tunes all weights of Qwen3-8B on chats, on four nodes with eight GPUs each.
+apiVersion: hayate.dev/v1alpha1
+kind: TrainingJob
+metadata:
+  name: chat-8b
+  labels: { kueue.x-k8s.io/queue-name: training }
+spec:
+  workers:
+    replicas: 4
+    processesPerWorker: 8
+    resourceName: nvidia.com/gpu
+    template:
+      spec: { containers: [{ name: worker, envFrom: [{ secretRef: { name: aws-credentials } }] }] }
+  training:
+    program: { builtin: causal-lm }
+    parameters:
+      model: Qwen/Qwen3-8B
+      data: hf://datasets/trl-lib/Capybara/data/train-*.parquet
+      sequenceLength: 4096
+    precision: BFloat16
+    globalBatchSize: 64
+    epochs: 2
+  checkpoint:
+    directory: s3://my-bucket/training
