@@ -12,6 +12,7 @@ import {
 import { readRows, textExtensions } from '../data/text/rows.ts';
 import { packedSamples, paddedSamples } from '../data/text/samples.ts';
 import type { Tf } from '../engine/tf.ts';
+import type { BuildOptions } from '../model-files/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
 import { buildOptions, optimizer, validationStride } from './fine-tuning.ts';
@@ -32,13 +33,15 @@ const text = textData<Parameters>({
     const { format, assistantOnlyLoss } = parameters;
     return { tokenizer: await openChatTokenizer(parameters), format, assistantOnlyLoss };
   },
+  isPacked: ({ packing }) => packing,
   samples: (corpus, options, { packing }) => (packing ? packedSamples : paddedSamples)(corpus, options),
 });
 
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
 export default defineTraining({
   parameters: schema,
-  model: async (tf, parameters) => build(tf, parameters, await text.sequenceLength(parameters), parameters.packing),
+  model: async (tf, parameters) =>
+    build(tf, parameters, { ...(await text.shape(parameters)), packed: parameters.packing }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: text.training,
@@ -50,15 +53,15 @@ export default defineTraining({
   },
 });
 
-async function build(tf: Tf, parameters: Parameters, sequenceLength: number, packed: boolean) {
-  return (await openLanguageModel(parameters)).build(tf, { sequenceLength, packed, ...buildOptions(parameters) });
+async function build(tf: Tf, parameters: Parameters, options: BuildOptions) {
+  return (await openLanguageModel(parameters)).build(tf, { ...options, ...buildOptions(parameters) });
 }
 
 async function completions(parameters: Parameters): Promise<CompletionOptions> {
   const tokenizer = await openChatTokenizer(parameters);
   const documents = await validationDocuments(parameters);
   const options: CompletionOptions = {
-    model: (tf, sequenceLength) => build(tf, parameters, sequenceLength, false),
+    model: (tf, sequenceLength) => build(tf, parameters, { sequenceLength }),
     tokenizer,
     prompts: parameters.prompts ?? documents.map(promptOf).filter((prompt) => prompt !== ''),
     maxNewTokens: parameters.maxNewTokens,

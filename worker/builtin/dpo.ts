@@ -23,6 +23,7 @@ const data = textData<Parameters>({
     format: 'preference',
     assistantOnlyLoss: false,
   }),
+  isPacked: () => true,
   samples: (corpus, options, { beta }) => withWeights(packedSamples(corpus, options), beta),
 });
 
@@ -31,11 +32,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openLanguageModel(parameters);
-    const options = {
-      sequenceLength: await data.sequenceLength(parameters),
-      packed: true,
-      ...buildOptions(parameters),
-    };
+    const options = { ...(await data.shape(parameters)), packed: true, ...buildOptions(parameters) };
     const [reference, policy] = [build(tf, { ...options, lora: undefined }), build(tf, options)];
     [reference.name, policy.name, reference.trainable] = ['reference', 'policy', false];
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
@@ -47,7 +44,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const tokens = batchSize * (await data.sequenceLength(parameters));
+    const tokens = batchSize * (await data.shape(parameters)).sequenceLength;
     return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
   },
   validation: {

@@ -58,8 +58,12 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
 /** Without `validationData`, every tenth sample is held out. An image folder is sorted, so this stratifies by class. */
 export const validationStride = 10;
 
+export type Split = 'training' | 'validation';
+
+export const splitOf = (index: number): Split => (index % validationStride === 0 ? 'validation' : 'training');
+
 export async function openSplit(
-  split: 'training' | 'validation',
+  split: Split,
   { data, validationData }: Parameters,
   open: (location: string) => IndexedDataset | Promise<IndexedDataset>,
 ): Promise<IndexedDataset> {

@@ -25,6 +25,7 @@ const data = textData<Parameters>({
     column: parameters.textColumn,
     labels: { column: parameters.labelColumn, values: await labelValues(parameters) },
   }),
+  isPacked: () => false,
   samples: classifiedSamples,
 });
 
@@ -34,7 +35,7 @@ export default defineTraining({
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
     const labels = await classesOf(parameters).catch(placeholderClasses);
-    return build(tf, { sequenceLength: await data.sequenceLength(parameters), labels, ...buildOptions(parameters) });
+    return build(tf, { ...(await data.shape(parameters)), labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,

@@ -1,11 +1,11 @@
 import { z } from 'zod';
 import type { Corpus } from '../data/text/corpus.ts';
-import type { SampleOptions } from '../data/text/samples.ts';
+import { documentLimit, type SampleOptions } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { causalModelTypes, modelError } from '../model-files/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
-import { fineTuningParameters, openModel, validationStride } from './fine-tuning.ts';
+import { fineTuningParameters, openModel, type Split, splitOf } from './fine-tuning.ts';
 
 export const textParameters = fineTuningParameters.extend({ sequenceLength: z.int().min(2).optional() });
 type Parameters = z.output<typeof textParameters>;
@@ -21,60 +21,59 @@ export const openChatTokenizer = async (parameters: Parameters) => (await openLa
 
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
+  isPacked: (parameters: P) => boolean;
   samples: (corpus: Corpus, options: SampleOptions, parameters: P) => IndexedDataset;
 }
 
 /** Limits of the default length. Plain text loses nothing by being split. */
 const [maxTextLength, maxRowLength] = [1024, 4096];
 
-/** The datasets of a program that reads text, and the sequence length of its model, which depends on them. */
+/** What a model takes from its data. */
+type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
+
+/** The datasets of a program that reads text, and the shape of their samples. */
 export function textData<P extends Parameters>(task: TextTask<P>) {
+  /** Splits by row before packing, so that no document is in both parts. */
   async function open(parameters: P) {
     const { data, validationData } = parameters;
-    const options = await task.corpusOptions(parameters);
-    const training = await openCorpus(data, options);
-    const validation = validationData === undefined ? training : await openCorpus(validationData, options);
-    const needed = Math.max(...[training, validation].map(({ corpus }) => lengthFor(corpus)));
+    const corpusOptions = await task.corpusOptions(parameters);
+    const { corpus: training, tokenizer } = await openCorpus(data, corpusOptions);
+    const isSplit = validationData === undefined;
+    const validation = isSplit ? training : (await openCorpus(validationData, corpusOptions)).corpus;
+    if (isSplit && training.ends.length < 2 * rowsPerExample(training))
+      throw new ProgramError('badBatch', `${data} has only one row; add rows, or set validationData`);
+    const needed = Math.max(lengthFor(training), lengthFor(validation));
     const sequenceLength = parameters.sequenceLength ?? (await withinContext(needed, parameters));
-    return { training, validation, sequenceLength };
-  }
-
-  /** Splits by row before packing, so that no document is in both parts. */
-  async function datasets(parameters: P) {
-    const { training, validation, sequenceLength } = await open(parameters);
-    const isSplit = parameters.validationData === undefined;
-    if (isSplit && training.corpus.ends.length < 2 * rowsPerExample(training.corpus))
-      throw new ProgramError('badBatch', `${parameters.data} has only one row; add rows, or set validationData`);
-    const samples = ({ corpus, tokenizer }: typeof training, name: string, isHeldOut: boolean) => {
-      const includes = (row: number) => !isSplit || (row % validationStride === 0) === isHeldOut;
-      return task.samples(corpus, { name, tokenizer, sequenceLength, padId: 0, includes }, parameters);
+    const optionsOf = (split: Split): SampleOptions => {
+      const includes = (row: number) => !isSplit || splitOf(row) === split;
+      return { name: `${split} data`, tokenizer, sequenceLength, padId: 0, includes };
     };
-    return {
-      training: samples(training, 'training data', false),
-      validation: samples(validation, 'validation data', true),
-    };
+    const maxDocuments = task.isPacked(parameters) ? documentLimit(training, optionsOf('training')) : undefined;
+    const samples = (split: Split) =>
+      task.samples({ training, validation }[split], { ...optionsOf(split), maxDocuments }, parameters);
+    return { shape: { sequenceLength, maxDocuments }, samples };
   }
 
   /** The model is traced several times. */
-  const lengths = new WeakMap<P, Promise<number>>();
+  const shapes = new WeakMap<P, Promise<SampleShape>>();
 
-  async function sequenceLength(parameters: P): Promise<number> {
-    if (parameters.sequenceLength !== undefined) return parameters.sequenceLength;
+  async function shape(parameters: P): Promise<SampleShape> {
     // `data` reports its own errors. A job for a cluster must also be validated on a machine that lacks its data.
-    const length =
-      lengths.get(parameters) ??
-      open(parameters).then(
-        (opened) => opened.sequenceLength,
-        () => withinContext(maxTextLength, parameters),
+    const withoutData = async () => ({
+      sequenceLength: parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters)),
+    });
+    if (!shapes.has(parameters))
+      shapes.set(
+        parameters,
+        open(parameters).then((opened) => opened.shape, withoutData),
       );
-    lengths.set(parameters, length);
-    return await length;
+    return await shapes.get(parameters)!;
   }
 
   return {
-    sequenceLength,
-    training: async ({ parameters }: { parameters: P }) => (await datasets(parameters)).training,
-    validation: async ({ parameters }: { parameters: P }) => (await datasets(parameters)).validation,
+    shape,
+    training: async ({ parameters }: { parameters: P }) => (await open(parameters)).samples('training'),
+    validation: async ({ parameters }: { parameters: P }) => (await open(parameters)).samples('validation'),
   };
 }
 

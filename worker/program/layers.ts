@@ -69,7 +69,8 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
   const dividesHeads = (value: unknown) => !(settings.numHeads % Number(value) > 0);
   return create('multiHeadAttention', settings, {
     numHeads: integer(1),
-    packed: z.boolean().optional(),
+    packed: flag,
+    maxDocuments: integer(1).optional(),
     numKeyValueHeads: integer(1).refine(dividesHeads, mustBe('a divisor of numHeads')).optional(),
     headDim: integer(1).optional(),
     causal: flag,

@@ -1,4 +1,4 @@
-import { planPacking } from '../../../worker/data/text/packing.ts';
+import { chooseMaxDocuments, planPacking } from '../../../worker/data/text/packing.ts';
 import { generator } from '../../../worker/engine/random.ts';
 
 /** What both frameworks train. `config` is a config.json, and the weights are random. */
@@ -10,6 +10,8 @@ export interface Case {
   quantization?: 'nf4';
   /** Otherwise each sample is one document. */
   isPacked: boolean;
+  /** Makes Hayate separate documents by a mask, as on GPUs before Hopper. */
+  isMasked?: boolean;
 }
 
 const llama = { model_type: 'llama', vocab_size: 128_256, num_key_value_heads: 8, max_position_embeddings: 131_072 };
@@ -39,6 +41,7 @@ export const cases: Readonly<Record<string, Case>> = {
   'llama-1b': { config: llama1b, ...chats },
   'llama-8b-lora': { config: llama8b, ...chats, loraRank: 16 },
   'qwen3-0.6b': { config: qwen3, ...chats },
+  'qwen3-0.6b-masked': { config: qwen3, ...chats, isMasked: true },
   'llama-1b-16k': { config: llama1b, sequenceLength: 16_384, batchSize: 1, isPacked: false },
   'llama-8b-qlora': { config: llama8b, ...chats, batchSize: 1, loraRank: 16, quantization: 'nf4' },
   bert: { config: { model_type: 'bert' }, sequenceLength: 512, batchSize: 16, isPacked: false },
@@ -49,7 +52,11 @@ export const cases: Readonly<Record<string, Case>> = {
  * Packs 10,000 documents, whose lengths are log-normal around a quarter of a sample.
  * @returns the lengths of the documents in each sample of a typical batch, and the share of padding in all samples
  */
-export function packedBatch({ sequenceLength, batchSize, isPacked }: Case): { documents: number[][]; padding: number } {
+export function packedBatch({ sequenceLength, batchSize, isPacked }: Case): {
+  documents: number[][];
+  padding: number;
+  maxDocuments?: number | undefined;
+} {
   if (!isPacked) return { documents: Array.from({ length: batchSize }, () => [sequenceLength]), padding: 0 };
   const random = generator(0);
   const normal = () => Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
@@ -59,12 +66,13 @@ export function packedBatch({ sequenceLength, batchSize, isPacked }: Case): { do
     () => (end += 2 + Math.round((sequenceLength / 4) * Math.exp(0.7 * normal()))),
   );
   const rows = { ends, firstLabels: new Uint32Array(ends.length).fill(1) };
-  const request = { sequenceLength, isPacked, splitsRows: false, includes: () => true };
-  const { lengths, sampleEnds, positions } = planPacking(rows, request);
+  const request = { sequenceLength, splitsRows: false, includes: () => true };
+  const maxDocuments = chooseMaxDocuments(rows, request);
+  const { lengths, sampleEnds, positions } = planPacking(rows, { ...request, maxDocuments });
   // Samples are in the order of their longest document.
   const documents = Array.from({ length: batchSize }, (_, at) => {
     const sample = Math.floor(((at + 0.5) / batchSize) * sampleEnds.length);
     return [...lengths.subarray(sampleEnds[sample - 1] ?? 0, sampleEnds[sample])];
   });
-  return { documents, padding: 1 - positions / (sampleEnds.length * sequenceLength) };
+  return { documents, maxDocuments, padding: 1 - positions / (sampleEnds.length * sequenceLength) };
 }

@@ -29,9 +29,10 @@ async function batchesOf(steps: number): Promise<number[][][]> {
   const program = await loadBuiltin('causal-lm');
   const dataset = (await program.data({ parameters: parseParameters(program, parameters) } as never)) as PackedDataset;
   const rowsOf = async (index: number) => {
-    const { input_ids, position_ids } = (await dataset.getItem(index)).x;
-    const starts = [...position_ids.keys()].filter((at) => position_ids[at] === 0);
-    return starts.map((start, at) => [...input_ids.subarray(start, starts[at + 1])]).filter(({ length }) => length > 1);
+    const { x, y } = await dataset.getItem(index);
+    const starts = [...y.keys()].filter((at) => x.position_ids[at] === 0);
+    const end = y.findLastIndex((label) => label >= 0) + 1;
+    return starts.map((start, at) => [...x.input_ids.subarray(start, starts[at + 1] ?? end)]);
   };
   const shard = { rank: 0, worldSize: 1, batchSize: training.globalBatchSize, seed: 42, startSample: 0 };
   return await Array.fromAsync(shuffledIndices(dataset.numSamples, shard).take(steps), async ({ indices }) =>

@@ -68,6 +68,7 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
         read(id, stage);
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
+      if (call.kernel === 'AttentionGrad') allocate(packedAttentionBytes(call, typeOf), stage);
       // The zeros that a scatter adds to depend on nothing.
       if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1).first = 0;
     }
@@ -80,6 +81,16 @@ export function estimateSegmentBytes({ values, calls, results, updates, paramete
     peak + workspace,
     results.reduce((sum, id) => sum + tensorBytes(typeOf(id)), 0),
   );
+}
+
+/**
+ * cuDNN sizes the workspace of packed attention as if each document filled a sample. It holds dq in float32, and with
+ * grouped queries dk and dv for each query head.
+ */
+function packedAttentionBytes({ inputs, attrs }: Call, typeOf: (id: number) => TensorType): number {
+  const [q, k] = [typeOf(inputs['q'] as number), typeOf(inputs['k'] as number)];
+  if (q.type !== 'bf16') return 0;
+  return Number(attrs['maxDocuments'] ?? 0) * tensorBytes(q) * (q.shape[2] === k.shape[2] ? 2 : 4);
 }
 
 function isFused(call: Call): boolean {

@@ -1,34 +1,37 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { generator } from '../../engine/random.ts';
-import { planPacking } from './packing.ts';
+import { chooseMaxDocuments, planPacking } from './packing.ts';
 
-function plan(lengths: readonly number[], sequenceLength: number, splitsRows: boolean) {
+function indexOf(lengths: readonly number[]) {
   let end = 0;
-  const rows = {
+  return {
     ends: Float64Array.from(lengths, (length) => (end += length)),
     firstLabels: Uint32Array.from(lengths, (length) => Number(length > 1)),
   };
-  return planPacking(rows, { sequenceLength, isPacked: true, splitsRows, includes: () => true });
 }
 
-/** Quadratic best-fit decreasing. */
+const plan = (lengths: readonly number[], sequenceLength: number, splitsRows: boolean, maxDocuments?: number) =>
+  planPacking(indexOf(lengths), { sequenceLength, maxDocuments, splitsRows, includes: () => true });
+
+/** Quadratic first-fit decreasing, which gives the same bins as filling one at a time. */
 function referenceBins(items: readonly number[], capacity: number): number[] {
   const bins: number[] = [];
   for (const item of items.toSorted((a, b) => b - a)) {
-    const best = bins.indexOf(Math.max(...bins.filter((used) => used + item <= capacity)));
-    if (best < 0) bins.push(item);
-    else bins[best]! += item;
+    const first = bins.findIndex((used) => used + item <= capacity);
+    if (first < 0) bins.push(item);
+    else bins[first]! += item;
   }
   return bins.sort((a, b) => a - b);
 }
 
 describe('planPacking', () => {
-  it('predicts each token once, counts every row, and fills samples like best-fit decreasing', () => {
+  it('predicts each token once, counts every row, and fills samples like first-fit decreasing or up to a limit', () => {
+    const limits = fc.option(fc.integer({ min: 1, max: 6 }), { nil: undefined, freq: 2 });
     const inputs = fc.tuple(fc.array(fc.nat(40), { maxLength: 60 }), fc.integer({ min: 1, max: 24 }), fc.boolean());
     fc.assert(
-      fc.property(inputs, ([rows, capacity, splitsRows]) => {
-        const { starts, lengths, sampleEnds, kept, cut, dropped } = plan(rows, capacity, splitsRows);
+      fc.property(inputs, limits, ([rows, capacity, splitsRows], limit) => {
+        const { starts, lengths, sampleEnds, kept, cut, dropped } = plan(rows, capacity, splitsRows, limit);
         const after = (start: number, count: number) => Array.from({ length: count }, (_, at) => start + 1 + at);
         let end = 0;
         const expected = rows.flatMap((length) =>
@@ -42,10 +45,13 @@ describe('planPacking', () => {
         const used = Array.from(sampleEnds, (last, at) =>
           lengths.subarray(sampleEnds[at - 1] ?? 0, last).reduce((a, b) => a + b),
         );
-        assert.deepEqual(
-          used.sort((a, b) => a - b),
-          referenceBins([...lengths], capacity),
-        );
+        assert.ok(used.every((positions) => positions <= capacity));
+        if (limit !== undefined) assert.ok(sampleEnds.every((last, at) => last - (sampleEnds[at - 1] ?? 0) <= limit));
+        else
+          assert.deepEqual(
+            used.sort((a, b) => a - b),
+            referenceBins([...lengths], capacity),
+          );
         const tooLong = splitsRows ? 0 : rows.filter((length) => length > capacity + 1).length;
         const tooShort = rows.filter((length) => length < 2).length;
         assert.deepEqual([kept, cut, dropped], [rows.length - tooLong - tooShort, tooLong, tooShort]);
@@ -53,13 +59,14 @@ describe('planPacking', () => {
     );
   });
 
-  it('pads less than 3 % for rows of 50 to 2,000 tokens with a long tail', () => {
+  it('pads less than 3 % with few documents per sample, for rows of 50 to 2,000 tokens with a long tail', () => {
     const random = generator(0);
-    const { positions, sampleEnds } = plan(
-      Array.from({ length: 1000 }, () => Math.round(50 * 40 ** random())),
-      2048,
-      false,
-    );
+    const rows = Array.from({ length: 1000 }, () => Math.round(50 * 40 ** random()));
+    const limitFor = (sequenceLength: number) =>
+      chooseMaxDocuments(indexOf(rows), { sequenceLength, splitsRows: false, includes: () => true });
+    assert.ok(limitFor(2048)! <= 6, `${limitFor(2048)}`);
+    const { positions, sampleEnds } = plan(rows, 2048, false, limitFor(2048));
     assert.ok(positions / (2048 * sampleEnds.length) > 0.97);
+    assert.equal(limitFor(16_384), undefined);
   });
 });

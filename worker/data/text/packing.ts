@@ -8,8 +8,8 @@ export interface RowIndex {
 
 export interface PackingRequest {
   sequenceLength: number;
-  /** Whether a sample may hold several rows. */
-  isPacked: boolean;
+  /** The most rows, or parts of rows, in a sample. 1 pads each row. Default: no limit. */
+  maxDocuments?: number | undefined;
   /** Whether a row that is too long continues in other samples, or else is cut. */
   splitsRows: boolean;
   /** Selects rows by index. */
@@ -42,16 +42,11 @@ const shared = (length: number, bytes: number) => new SharedArrayBuffer(length *
 
 /** Assigns rows to samples. The result is in shared memory, and the same on every rank. */
 export function planPacking(rows: RowIndex, request: PackingRequest): PackingPlan {
-  let count = 0;
-  const counts = forEachPiece(rows, request, () => count++);
-  const [starts, lengths] = [new Float64Array(count), new Uint32Array(count)];
-  count = 0;
-  forEachPiece(rows, request, (start, length) => {
-    starts[count] = start;
-    lengths[count++] = length;
-  });
-  const sampleOf = request.isPacked ? bestFitDecreasing(lengths, request.sequenceLength) : lengths.map((_, at) => at);
-  const numSamples = sampleOf.reduce((most, sample) => Math.max(most, sample + 1), 0);
+  const { sequenceLength, maxDocuments = Infinity } = request;
+  const { counts, starts, lengths } = piecesOf(rows, request);
+  const count = lengths.length;
+  const sampleOf = maxDocuments === 1 ? lengths.map((_, at) => at) : fillBins(lengths, sequenceLength, maxDocuments);
+  const numSamples = binCount(sampleOf);
   const plan = {
     ...counts,
     starts: new Float64Array(shared(count, 8)),
@@ -64,6 +59,24 @@ export function planPacking(rows: RowIndex, request: PackingRequest): PackingPla
     plan.sampleEnds[sampleOf[piece]!] = at + 1;
   });
   return plan;
+}
+
+/** Beyond this, the workspace of cuDNN's packed attention costs more than a mask. */
+const maxUsefulLimit = 16;
+/** The share of additional samples that a limit may cost. */
+const maxGrowth = 0.02;
+
+/**
+ * The smallest `maxDocuments` that adds little padding, or undefined if the rows are too short for one. The time and
+ * memory of packed attention on a GPU grow with it.
+ */
+export function chooseMaxDocuments(rows: RowIndex, request: PackingRequest): number | undefined {
+  const { lengths } = piecesOf(rows, request);
+  const samplesWith = (limit: number) => binCount(fillBins(lengths, request.sequenceLength, limit));
+  const allowed = Math.max(1, samplesWith(Infinity) * (1 + maxGrowth));
+  for (let limit = Math.max(2, Math.ceil(lengths.length / allowed)); limit <= maxUsefulLimit; limit++)
+    if (samplesWith(limit) <= allowed) return limit;
+  return undefined;
 }
 
 /**
@@ -102,6 +115,18 @@ export function planPairs(
   return { ...counts, starts, lengths, sampleEnds };
 }
 
+function piecesOf(rows: RowIndex, request: PackingRequest) {
+  let count = 0;
+  const counts = forEachPiece(rows, request, () => count++);
+  const [starts, lengths] = [new Float64Array(count), new Uint32Array(count)];
+  count = 0;
+  forEachPiece(rows, request, (start, length) => {
+    starts[count] = start;
+    lengths[count++] = length;
+  });
+  return { counts, starts, lengths };
+}
+
 function forEachPiece(
   { ends, firstLabels }: RowIndex,
   { sequenceLength, splitsRows, includes }: PackingRequest,
@@ -122,24 +147,33 @@ function forEachPiece(
   return counts;
 }
 
-/** The bin of each item. From longest to shortest, each goes into the fullest bin with room (Ding et al., 2024). */
-function bestFitDecreasing(lengths: Uint32Array, capacity: number): Uint32Array {
+const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(most, bin + 1), 0);
+
+/**
+ * The bin of each item. Fills one bin after the other with the items that fit best, that is, the longest that fit.
+ *
+ * That alone would leave the shortest items for the last bins, which reach `maxItems` while they are nearly empty. After
+ * its first item, a bin therefore takes such short ones, but keeps its last place for the best fit.
+ */
+function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);
-  const binsByRoom = new Map<number, number[]>();
-  const hasRoom = new Uint8Array(capacity + 1);
-  let bins = 0;
-  const shortfalls = lengths.map((length) => capacity - length);
-  for (const item of sortedBy(shortfalls, capacity)) {
-    const room = hasRoom.indexOf(1, lengths[item]);
-    const candidates = binsByRoom.get(room);
-    const bin = candidates?.pop() ?? bins++;
-    if (candidates?.length === 0) hasRoom[room] = 0;
-    binOf[item] = bin;
-    const left = (room < 0 ? capacity : room) - lengths[item]!;
-    if (left === 0) continue;
-    if (!binsByRoom.has(left)) binsByRoom.set(left, []);
-    binsByRoom.get(left)!.push(bin);
-    hasRoom[left] = 1;
+  const order = sortedBy(lengths, capacity + 1);
+  /** By length: how many items are left, and where they end in `order`. */
+  const [left, ends] = [new Uint32Array(capacity + 1), new Uint32Array(capacity + 1)];
+  order.forEach((item, at) => {
+    left[lengths[item]!]!++;
+    ends[lengths[item]!] = at + 1;
+  });
+  const isLeft = Uint8Array.from(left, (count) => Number(count > 0));
+  for (let bin = 0, shortest = isLeft.indexOf(1); shortest >= 0; bin++) {
+    for (let items = 0, room = capacity; items < maxItems && shortest >= 0 && shortest <= room; items++) {
+      const spreads = items > 0 && items < maxItems - 1 && shortest * maxItems < capacity && 2 * shortest <= room;
+      const length = spreads ? shortest : isLeft.lastIndexOf(1, room);
+      binOf[order[ends[length]! - left[length]!--]!] = bin;
+      room -= length;
+      if (left[length] === 0) isLeft[length] = 0;
+      shortest = isLeft.indexOf(1, shortest);
+    }
   }
   return binOf;
 }

@@ -5,7 +5,14 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
-import { type PackingPlan, planPacking, planPairs, type RowCounts } from './packing.ts';
+import {
+  chooseMaxDocuments,
+  type PackingPlan,
+  type PackingRequest,
+  planPacking,
+  planPairs,
+  type RowCounts,
+} from './packing.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
 
 export interface SampleOptions {
@@ -14,13 +21,15 @@ export interface SampleOptions {
   tokenizer: Tokenizer;
   sequenceLength: number;
   padId: number;
+  /** The most rows in a packed sample. Default: no limit. */
+  maxDocuments?: number | undefined;
   /** Selects rows by index. `name` must identify the selection. Default: all. */
   includes?: (row: number) => boolean;
 }
 
 /** Samples of one row each, or of one part of a long text. */
 export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
-  const { starts, lengths } = plan(corpus, options, false);
+  const { starts, lengths } = plan(corpus, { ...options, maxDocuments: 1 });
   const getItem = async (index: number) =>
     sequenceOf(readTokens(corpus, starts[index]!, starts[index]! + lengths[index]! + 1), options);
   return { numSamples: starts.length, getItem };
@@ -28,14 +37,15 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 
 /**
  * Samples of as many whole rows as fit, or of one preference pair with the chosen row first. Positions restart at 0
- * with each row, and are 0 for padding.
+ * with each row. Padding continues the last row, which cannot attend to it, so that it counts as no document.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
-  const { starts, lengths, sampleEnds } = plan(corpus, options, true);
+  const { starts, lengths, sampleEnds } = plan(corpus, options);
   const getItem = async (index: number) => {
     const { x, y } = sequenceOf(new Uint32Array(), options);
     const positions = new Int32Array(x.length);
-    for (let piece = sampleEnds[index - 1] ?? 0, at = 0; piece < sampleEnds[index]!; piece++) {
+    let at = 0;
+    for (let piece = sampleEnds[index - 1] ?? 0; piece < sampleEnds[index]!; piece++) {
       const tokens = readTokens(corpus, starts[piece]!, starts[piece]! + lengths[piece]! + 1);
       for (let position = 0; position < lengths[piece]!; position++, at++) {
         x[at] = idOf(tokens[position]!);
@@ -43,9 +53,18 @@ export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDat
         positions[at] = position;
       }
     }
+    for (; at < x.length; at++) positions[at] = positions[at - 1]! + 1;
     return { x: { input_ids: x, position_ids: positions }, y };
   };
   return { numSamples: sampleEnds.length, getItem };
+}
+
+/** The `maxDocuments` that suits these rows, if any does. */
+export function documentLimit(corpus: Corpus, options: SampleOptions): number | undefined {
+  if (corpus.format === 'preference') return 2;
+  return sharedAcrossThreads(keyOf('limit', corpus, options), () =>
+    chooseMaxDocuments(corpus, requestOf(corpus, options)),
+  );
 }
 
 /** Consecutive parts of all tokens, regardless of where rows end. */
@@ -104,16 +123,24 @@ function sequenceOf(tokens: Uint32Array, { sequenceLength, padId }: SampleOption
   return { x, y };
 }
 
-function plan(corpus: Corpus, options: SampleOptions, isPacked: boolean): PackingPlan {
-  const { name, sequenceLength, includes = () => true } = options;
-  const key = JSON.stringify(['packing', corpus.checksum, corpus.format, name, sequenceLength, isPacked]);
-  const planned = sharedAcrossThreads(key, () =>
-    (corpus.format === 'preference' ? planPairs : planPacking)(corpus, {
-      sequenceLength,
-      isPacked,
-      splitsRows: corpus.format === 'text',
-      includes,
-    }),
+function keyOf(
+  kind: string,
+  { checksum, format }: Corpus,
+  { name, sequenceLength, maxDocuments }: SampleOptions,
+): string {
+  return JSON.stringify([kind, checksum, format, name, sequenceLength, maxDocuments]);
+}
+
+function requestOf(
+  { format }: Corpus,
+  { sequenceLength, maxDocuments, includes = () => true }: SampleOptions,
+): PackingRequest {
+  return { sequenceLength, maxDocuments, splitsRows: format === 'text', includes };
+}
+
+function plan(corpus: Corpus, options: SampleOptions): PackingPlan {
+  const planned = sharedAcrossThreads(keyOf('packing', corpus, options), () =>
+    (corpus.format === 'preference' ? planPairs : planPacking)(corpus, requestOf(corpus, options)),
   );
   const { starts, lengths, sampleEnds } = planned;
   report(corpus, options, planned, sampleEnds.length, () =>

@@ -35,7 +35,7 @@ export function packedCount(numTokens: number, sequenceLength: number): number {
   return Math.ceil(Math.max(0, numTokens - 1) / sequenceLength);
 }
 
-export function checkSequenceLength(length: number): void {
-  if (!(Number.isInteger(length) && length > 0))
-    throw new ProgramError('badBatch', `sequenceLength must be a positive integer, not ${textOf(length)}`);
+export function checkCount(option: string, value: number): void {
+  if (!(Number.isInteger(value) && value > 0))
+    throw new ProgramError('badBatch', `${option} must be a positive integer, not ${textOf(value)}`);
 }

@@ -8,7 +8,7 @@ import { type Corpus, loadCorpus } from './corpus.ts';
 import { type DocumentOptions, type RowFormat, textFormats } from './documents.ts';
 import { textExtensions } from './rows.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
-import { checkSequenceLength, type PackedDataset, type SequenceDataset } from './sequence.ts';
+import { checkCount, type PackedDataset, type SequenceDataset } from './sequence.ts';
 import { loadTokenizer } from './tokenizer.ts';
 
 export interface TextDatasetOptions extends DocumentOptions, FileOptions {
@@ -21,6 +21,8 @@ export interface TextDatasetOptions extends DocumentOptions, FileOptions {
    * plain text, whose documents then attend to each other. `false` pads each row. Default: true for plain text only.
    */
   packing?: boolean | 'best-fit';
+  /** With `best-fit`, the most rows in a sample. Give the model the same value. Default: no limit. */
+  maxDocuments?: number;
   /** Jinja source that renders `messages`. Default: that of a pretrained model. */
   chatTemplate?: string | undefined;
   /** Whether only the assistant's turns of a chat have labels. Default: true. */
@@ -35,6 +37,7 @@ const optionNames = [
   'tokenizer',
   'sequenceLength',
   'packing',
+  'maxDocuments',
   'chatTemplate',
   'assistantOnlyLoss',
   'eosToken',
@@ -61,8 +64,15 @@ export async function textDataset<Options extends TextDatasetOptions>(
   if (!isLocation(options?.tokenizer) && typeof options?.tokenizer?.encode !== 'function')
     throw new ProgramError('badBatch', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
   rejectUnknownKeys('the second argument of textDataset', options, optionNames);
-  const { sequenceLength, packing: givenPacking, padToken, ...corpusOptions }: TextDatasetOptions = options;
-  checkSequenceLength(sequenceLength);
+  const {
+    sequenceLength,
+    packing: givenPacking,
+    maxDocuments,
+    padToken,
+    ...corpusOptions
+  }: TextDatasetOptions = options;
+  checkCount('sequenceLength', sequenceLength);
+  checkCount('maxDocuments', maxDocuments ?? 1);
   checkChoice('packing', givenPacking, [true, false, 'best-fit']);
   checkChoice('sampleBy', options.sampleBy, ['line', 'document']);
   checkChoice('format', options.format, textFormats);
@@ -72,7 +82,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
     throw new ProgramError('badBatch', "prompts and chats cannot be concatenated; set packing to 'best-fit' or false");
   const padId = padToken === undefined ? 0 : tokenizer.tokenToId(padToken);
   const samplesOf = packing === 'best-fit' ? packedSamples : packing ? concatenatedSamples : paddedSamples;
-  return samplesOf(corpus, { name, tokenizer, sequenceLength, padId }) as never;
+  return samplesOf(corpus, { name, tokenizer, sequenceLength, padId, maxDocuments }) as never;
 }
 
 function checkChoice(option: string, value: unknown, choices: readonly unknown[]): void {
@@ -85,7 +95,7 @@ const isLocation = (value: unknown) => typeof value === 'string' || value instan
 /** Tokenizes files once per rank, at most. `name` stands for them in messages. */
 export async function openCorpus(
   dataFiles: DataFiles,
-  options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'padToken' | 'format'> & RowFormat,
+  options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,
 ): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string }> {
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
   const files = await openFiles(dataFiles, textExtensions, options);

@@ -13,7 +13,7 @@ import {
   readRange,
 } from '../shards/files.ts';
 import { BlockLayout } from '../shards/order.ts';
-import { checkSequenceLength, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
+import { checkCount, packedCount, type SequenceDataset, toSequence } from './sequence.ts';
 
 export interface TokenDatasetOptions extends FileOptions {
   /** Tokens per sample. */
@@ -38,7 +38,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
     throw new ProgramError('badBatch', `tokenDataset needs the dtype uint16 or uint32, not ${textOf(options?.dtype)}`);
   rejectUnknownKeys('the second argument of tokenDataset', options, ['sequenceLength', 'dtype', 'headers']);
   const { sequenceLength, dtype } = options;
-  checkSequenceLength(sequenceLength);
+  checkCount('sequenceLength', sequenceLength);
   const tokenBytes = Tokens.BYTES_PER_ELEMENT;
   const files = await openFiles(dataFiles, /\.bin$/, options);
   const lengths = await sharedAcrossThreads(JSON.stringify(['tokenDataset', dataFiles, dtype]), () =>

@@ -7,9 +7,14 @@ import type { GradientRule } from './rule.ts';
  * cannot be seeded per step and rank.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
-  return ({ q, k, v, mask, positions, causal, window, scale, dropout, layerName }) => {
+  return ({ q, k, v, mask, positions, maxDocuments, causal, window, scale, dropout, layerName }) => {
     const inputs = { q, k, v, ...(mask && { mask }), ...(positions && { positions }) };
-    const attrs = { causal, scale, ...(window !== undefined && { window }) };
+    const attrs = {
+      causal,
+      scale,
+      ...(window !== undefined && { window }),
+      ...(maxDocuments !== undefined && { maxDocuments }),
+    };
     if (dropout === 0) return tf.engine().runKernel<Tensor[]>('Attention', inputs, attrs)[0];
     unfusedLayers.add(layerName);
     return undefined;

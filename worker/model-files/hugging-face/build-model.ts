@@ -15,6 +15,8 @@ export interface BuildOptions {
    * A token then attends only to its own document. Default: false.
    */
   packed?: boolean;
+  /** With `packed`, the most documents in a sample, as for `multiHeadAttention`. Default: no limit. */
+  maxDocuments?: number | undefined;
   /**
    * Class names by label. Builds a classifier, whose head is newly initialized unless it already has these labels.
    * Default: the head of config.json.
@@ -34,6 +36,7 @@ export interface BuildOptions {
 const buildOptions = z.strictObject({
   sequenceLength: size.optional(),
   packed: z.boolean().default(false),
+  maxDocuments: size.optional(),
   labels: z.array(z.string()).min(1).optional(),
   lora: loraConfig.optional(),
   quantization: z.literal('nf4').optional(),
@@ -70,7 +73,7 @@ export function buildModel(
   if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
   const { className, labels } = selectHead(config, options.labels);
   const lora = options.lora && new LoraTargets(options.lora, architecture.loraTargets);
-  const { attentionDropout, sequenceLength: length } = options;
+  const { attentionDropout, maxDocuments, sequenceLength: length } = options;
   const sequenceLength = (maxLength: number) => {
     if (length !== undefined && length <= maxLength) return length;
     throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
@@ -79,7 +82,13 @@ export function buildModel(
   const positions = options.packed
     ? tf.input({ name: 'position_ids', shape: [length ?? 1], dtype: 'int32' })
     : undefined;
-  const nn = new Modules(tf, { initializerRange: settings.initializer_range, lora, attentionDropout, positions });
+  const nn = new Modules(tf, {
+    initializerRange: settings.initializer_range,
+    lora,
+    attentionDropout,
+    positions,
+    maxDocuments,
+  });
   const { inputs, outputs } = architecture.build(nn, settings, { sequenceLength, numLabels: labels?.length });
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems = lora?.problems() ?? [];

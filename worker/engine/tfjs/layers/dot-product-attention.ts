@@ -10,6 +10,8 @@ export interface AttentionCall {
   mask: tf.Tensor | undefined;
   /** Int32 `[batchSize, queries]`. A causal query attends to only this many keys before its own. */
   positions?: tf.Tensor;
+  /** A bound on how often `positions` is 0 in a sample. */
+  maxDocuments?: number | undefined;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
   /** A causal query attends to at most this many keys, including its own. */

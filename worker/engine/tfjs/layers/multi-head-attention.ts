@@ -24,6 +24,11 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
    * each document. A token then attends only to its own document. Needs `causal`. Default: false.
    */
   packed?: boolean;
+  /**
+   * With `packed`, the most documents in a sample. It lets Hopper and newer GPUs skip the scores between documents. On
+   * those, a batch with more than `batchSize` times as many gives NaN. Default: no limit.
+   */
+  maxDocuments?: number | undefined;
   /** A token attends to at most this many tokens, including itself. Needs `causal` and no context. Default: all. */
   slidingWindow?: number | undefined;
   /** The factor of the scores. Default: 1 / √`headDim`. */
@@ -113,7 +118,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       k: positioned('k', heads(this.adapt('k', context, k, training), context)),
       v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
-      ...(positions && { positions }),
+      ...(positions && { positions, maxDocuments: this.options.maxDocuments }),
       causal,
       window: slidingWindow < x.shape[1]! ? slidingWindow : undefined,
       scale: this.options.scale ?? this.headDim ** -0.5,

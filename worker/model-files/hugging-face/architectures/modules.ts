@@ -49,6 +49,7 @@ interface ModuleOptions {
   attentionDropout: number | undefined;
   /** The input `position_ids` of a packed model. */
   positions: Node | undefined;
+  maxDocuments: number | undefined;
 }
 
 /** A layer, or a function that also gives one other inputs. */
@@ -106,7 +107,7 @@ export class Modules {
 
   attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
     const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true, useOutputBias = useBias } = options;
-    const { lora, positions, attentionDropout: dropout = options.dropout } = this.#options;
+    const { lora, positions, maxDocuments, attentionDropout: dropout = options.dropout } = this.#options;
     const inputs = 'qkv' in projections ? [projections.qkv] : [projections.q, projections.k, projections.v];
     const units = [numHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
     const mapInputs = (weight: string, key: string, layout: WeightMapping['layout']) => {
@@ -129,7 +130,7 @@ export class Modules {
     const adapters = lora && { lora: { ...lora.options, targets } };
     const settings = { ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer };
     if (positions === undefined) return multiHeadAttention(settings);
-    return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true }));
+    return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true, maxDocuments }));
   }
 
   embedding(name: string, inputDim: number, outputDim: number): Layer {

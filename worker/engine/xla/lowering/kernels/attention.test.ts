@@ -17,6 +17,7 @@ interface Problem {
   causal?: boolean;
   masked?: boolean;
   packed?: boolean;
+  maxDocuments?: number;
   window?: number;
 }
 
@@ -32,11 +33,11 @@ const positionOf = (sample: number, query: number, queries: number) => query % M
 
 /** From q, k, v, dy and the mask or the positions to y, dq, dk and dv. */
 function computationOf(problem: Problem): Computation {
-  const { queries, keys, keyHeads, headSize, causal = false, masked, packed, window } = problem;
+  const { queries, keys, keyHeads, headSize, causal = false, masked, packed, window, maxDocuments } = problem;
   const q: TensorType = { shape: [batch, queries, heads, headSize], type: 'f32' };
   const k: TensorType = { shape: [batch, keys, keyHeads, headSize], type: 'f32' };
   const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }), ...(packed && { positions: 4 }) };
-  const attrs = { causal, scale: headSize ** -0.5, ...(window && { window }) };
+  const attrs = { causal, scale: headSize ** -0.5, ...(window && { window }), maxDocuments };
   return {
     values: [
       q,
@@ -147,6 +148,31 @@ describe('the choice of an attention kernel', () => {
     assert.doesNotMatch(packed, /sliding_window_length/);
   });
 
+  // The expected values are from dot_product_attention of JAX 0.11.2, lowered for CUDA with q_offsets and kv_offsets.
+  it("is cuDNN's offsets for a bounded number of documents, in the call that JAX emits", () => {
+    const bounded = computationOf({ ...problem, keys: 16, causal: true, window: 5, packed: true, maxDocuments: 3 });
+    const calls = lowerComputation(bounded, hopper).text.match(/call_target_name.*/g)!;
+    const [qkv, documents] = ['4x16x4x64xbf16 4x16x2x64xbf16 4x16x2x64xbf16', '4x3xi32 4x3xi32 4x4xi32 4x4xi32'];
+    assert.deepEqual(
+      calls.map((call) => call.match(/__cudnn\$\w+|->|(?<=tensor<)\w+(?<!index)(?=>)/g)!.join(' ')),
+      [
+        `__cudnn$fmhaSoftmax ${qkv} ${documents} -> 4x4x16x64xbf16 12x4x16xf32 0xui8`,
+        `__cudnn$fmhaSoftmaxBackward ${qkv} 12x4x16xf32 4x16x4x64xbf16 4x16x4x64xbf16 ${documents} -> 4x4x16x64xbf16 4x2x16x64xbf16 4x2x16x64xbf16 0xui8`,
+      ],
+    );
+    for (const call of calls) {
+      const config = JSON.parse(JSON.parse(/backend_config = (".*"),/.exec(call)![1]!)).cudnn_fmha_backend_config;
+      assert.partialDeepStrictEqual(config, {
+        mask_type: 'PADDING_CAUSAL',
+        max_seg_per_batch: 3,
+        sliding_window_length: 5,
+        intermediate_tensor_shape: { dimensions: [4, 4, 16, 16] },
+      });
+    }
+    for (const change of [{ computeCapability: 8.9 }, { deterministic: true }])
+      assert.equal(lowerComputation(bounded, { ...hopper, ...change }).text.match(/fmhaScaleBias/g)?.length, 2);
+  });
+
   const fallbacks: [Partial<Problem & Target>, RegExp][] = [
     [{ headSize: 20 }, /multiple of 8 and at most 256, but is 20/],
     [{ headSize: 160, computeCapability: 8 }, /at most 128/],
@@ -208,6 +234,10 @@ describe('cuDNN attention @gpu', () => {
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, packed: true },
     { queries: 512, keys: 512, keyHeads: 1, headSize: 256, causal: true, window: 5 },
     { queries: 512, keys: 512, keyHeads: 2, headSize: 64, causal: true, window: 100, packed: true },
+    { queries: 512, keys: 512, keyHeads: 4, headSize: 64, causal: true, packed: true, maxDocuments: 16 },
+    { queries: 200, keys: 200, keyHeads: 2, headSize: 128, causal: true, packed: true, maxDocuments: 8 },
+    { queries: 512, keys: 512, keyHeads: 1, headSize: 256, causal: true, window: 100, packed: true, maxDocuments: 9 },
+    { queries: 17, keys: 17, keyHeads: 2, headSize: 64, causal: true, packed: true, maxDocuments: 9 },
     { queries: 16, keys: 16, keyHeads: 4, headSize: 20, causal: true },
   ]) {
     it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {
@@ -216,4 +246,10 @@ describe('cuDNN attention @gpu', () => {
       names.forEach((name, at) => assertClose(fused.outputs[at]!.data, plain.outputs[at]!.data, 2e-2, name));
     }).timeout(120_000);
   }
+
+  it('gives NaN for more documents than its offsets hold', function () {
+    if (client.computeCapability < 9) skipTest(this, 'offsets need a Hopper GPU');
+    const problem = { queries: 64, keys: 64, keyHeads: 4, headSize: 64, causal: true, packed: true, maxDocuments: 2 };
+    assert.ok(Number.isNaN(run(client, problem, 'bfloat16').outputs[0]!.data[0]));
+  }).timeout(120_000);
 });

@@ -10,12 +10,14 @@ import {
   cudnnAttention,
   cudnnAttentionGrad,
   cudnnProblem,
+  takesOffsets,
 } from './cudnn-attention.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
+import { PackedDocuments } from './packed-documents.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
 type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions'>;
-type AttentionAttrs = { causal: boolean; scale: number; window?: number };
+type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
 /** Finite, and a power of two so that cuDNN's online softmax rescales it without rounding. */
 const maskedScore = -(2 ** 41);
@@ -33,9 +35,9 @@ function documentBias(positions: Tensor): Tensor {
 }
 
 /** cuDNN takes a sliding window or a bias, but not both. With a bias, the window therefore becomes part of it. */
-function withBias(operands: AttentionOperands, bias: Tensor | undefined): AttentionOperands {
+function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   const { q, k, window } = operands;
-  if (bias === undefined || window === undefined) return { ...operands, bias };
+  if (window === undefined) return { ...operands, bias };
   const isInWindow = compare(distances(q, [sizeOf(q, 0), sizeOf(q, 1), sizeOf(k, 1)]), '<', window);
   return { ...operands, bias: select(isInWindow, bias, maskedScore), window: undefined };
 }
@@ -52,14 +54,28 @@ function hasVisibleKeys({ q, k, causal, window }: AttentionOperands, mask: Tenso
   return compare(reduce('min', select(stack([mask], 1), toPastKeys, Infinity), [2]), '<', window);
 }
 
+/** cuDNN's offsets skip the scores between documents, but need a bound on the number of documents. */
+function withDocuments(
+  operands: AttentionOperands,
+  positions: Tensor | undefined,
+  maxDocuments: number | undefined,
+  context: Context,
+): AttentionOperands {
+  if (positions === undefined) return operands;
+  if (maxDocuments !== undefined && usesCudnn(operands, context) && takesOffsets(operands, context))
+    return { ...operands, documents: new PackedDocuments(positions, maxDocuments) };
+  return withBias(operands, documentBias(positions));
+}
+
 /**
  * Turns the key mask into a bias. cuDNN's gradients are wrong for a query whose keys are all masked. Such a query is
  * left unmasked instead, and `zeroEmptyQueries` discards its output and its gradient.
  */
-function applyMask({ q, k, v, mask, positions }: AttentionInputs, { causal, scale, window }: AttentionAttrs) {
+function applyMask({ q, k, v, mask, positions }: AttentionInputs, attrs: AttentionAttrs, context: Context) {
+  const { causal, scale, window, maxDocuments } = attrs;
   const unmasked: AttentionOperands = { q, k, v, causal, scale, window, bias: undefined };
   if (mask === undefined)
-    return { operands: withBias(unmasked, positions && documentBias(positions)), zeroEmptyQueries: (x: Tensor) => x };
+    return { operands: withDocuments(unmasked, positions, maxDocuments, context), zeroEmptyQueries: (x: Tensor) => x };
   const hasKeys = hasVisibleKeys(unmasked, mask);
   const keyBias = select(mask, 0, q.builder.constant(maskedScore, 'f32'));
   return {
@@ -68,7 +84,7 @@ function applyMask({ q, k, v, mask, positions }: AttentionInputs, { causal, scal
   };
 }
 
-function usesCudnn(inputs: AttentionInputs, context: Context): boolean {
+function usesCudnn(inputs: Inputs<'q' | 'k'>, context: Context): boolean {
   if (context.platform !== 'cuda') return false;
   const problem = cudnnProblem(inputs, context);
   if (problem !== undefined) {
@@ -119,13 +135,13 @@ function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOpera
 
 /** Scaled dot-product attention (Vaswani et al., 2017). `mask` is [B, S] and true for the keys to attend to. */
 function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Context): Tensor[] {
-  const { operands, zeroEmptyQueries } = applyMask(inputs, attrs);
+  const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, context);
   const outputs = usesCudnn(inputs, context) ? cudnnAttention(operands) : plainAttention(operands, context.precision);
   return outputs.with(0, zeroEmptyQueries(outputs[0] as Tensor));
 }
 
 function attentionGrad(inputs: AttentionInputs & BackwardOperands, attrs: AttentionAttrs, context: Context): Tensor[] {
-  const { operands, zeroEmptyQueries } = applyMask(inputs, attrs);
+  const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, context);
   const backward = { ...inputs, dy: zeroEmptyQueries(inputs.dy) };
   if (usesCudnn(inputs, context)) return cudnnAttentionGrad(operands, backward, context);
   return plainAttentionGrad(operands, backward, context.precision);

@@ -1,12 +1,17 @@
 import type { TensorType } from '../../../computation.ts';
+import { elementsOf } from '../../../tensor.ts';
+import { select } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { broadcast, range, sizeOf, transpose } from '../stablehlo/movement.ts';
 import { convert, f32 } from '../stablehlo/types.ts';
 import type { Inputs, Target } from './lowering.ts';
+import type { PackedDocuments } from './packed-documents.ts';
 
 /** q is [B, T, H, D]; k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
 export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & {
   bias: Tensor | undefined;
+  /** Confines causal attention to each document, instead of a bias. Only cuDNN takes it. */
+  documents?: PackedDocuments;
   causal: boolean;
   /** A causal query attends to at most this many keys, including its own. */
   window: number | undefined;
@@ -30,11 +35,21 @@ export function cudnnProblem(
   return sizeOf(q, 1) === 1 || sizeOf(k, 1) === 1 ? 'it needs more than one query and key' : undefined;
 }
 
+/** Offsets are 32-bit. With them, cuDNN's deterministic backward pass may store T² scores for each of B · M documents. */
+export function takesOffsets({ q }: Inputs<'q'>, { computeCapability, deterministic }: Target): boolean {
+  return computeCapability >= 9 && !deterministic && elementsOf(q.shape) < 2 ** 31;
+}
+
 const bf16 = (x: Tensor) => convert(x, 'bf16');
 
 /** cuDNN accepts a bias of shape [B, 1, 1, S], but computes wrong results with it. */
 function biasOperands({ q, k, bias }: AttentionOperands): Tensor[] {
   return bias === undefined ? [] : [broadcast(bf16(bias), [sizeOf(q, 0), 1, sizeOf(q, 1), sizeOf(k, 1)], [0, 2, 3])];
+}
+
+function documentOperands({ q, k, documents }: AttentionOperands): Tensor[] {
+  if (documents === undefined) return [];
+  return [documents.lengths(), documents.lengths(), documents.offsetsIn(q), documents.offsetsIn(k)];
 }
 
 function headsFirst(x: Tensor): TensorType {
@@ -52,13 +67,17 @@ function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads:
 
 /** Returns y and logSumExp. */
 export function cudnnAttention(attention: AttentionOperands): Tensor[] {
-  const { q, k, v } = attention;
-  const operands = [...[q, k, v].map(bf16), ...biasOperands(attention)];
-  const y = headsFirst(q);
-  return customCall('Softmax', attention, operands, [y, { shape: y.shape.slice(0, 3), type: 'f32' }], {
+  const { q, k, documents } = attention;
+  // Otherwise the outputs of the documents that cuDNN skips would be whatever their memory held.
+  const v = documents ? select(documents.overflows(), NaN, attention.v) : attention.v;
+  const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
+  const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
+  const statistics: TensorType = { shape: [sequences, sizeOf(q, 2), sizeOf(q, 1)], type: 'f32' };
+  const [y, logSumExp] = customCall('Softmax', attention, operands, [headsFirst(q), statistics], {
     bmm1_dot_dimension_numbers: dotDimensions(3, 3, 2),
     bmm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
-  });
+  }) as [Tensor, Tensor];
+  return [y, documents?.toSamples(logSumExp) ?? logSumExp];
 }
 
 /** Returns dq, dk and dv. */
@@ -67,8 +86,15 @@ export function cudnnAttentionGrad(
   { y, dy, logSumExp }: BackwardOperands,
   { deterministic }: Target,
 ): Tensor[] {
-  const { q, k, v } = attention;
-  const operands = [...[q, k, v].map(bf16), f32(logSumExp), bf16(dy), ...biasOperands(attention), bf16(y)];
+  const { q, k, v, documents } = attention;
+  const operands = [
+    ...[q, k, v].map(bf16),
+    f32(documents?.toDocuments(logSumExp) ?? logSumExp),
+    bf16(dy),
+    ...biasOperands(attention),
+    bf16(y),
+    ...documentOperands(attention),
+  ];
   return customCall('SoftmaxBackward', attention, operands, [q, k, v].map(headsFirst), {
     // XLA sets this itself, but only on the first of several equal calls, and then finds no kernel for the others.
     ...(deterministic && { force_deterministic: true }),
@@ -82,7 +108,7 @@ export function cudnnAttentionGrad(
 /** The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin. */
 function customCall(
   pass: string,
-  { q, k, bias, causal, window, scale }: AttentionOperands,
+  { q, k, bias, documents, causal, window, scale }: AttentionOperands,
   operands: readonly Tensor[],
   outputs: readonly TensorType[],
   dots: object,
@@ -91,9 +117,9 @@ function customCall(
     algorithm: { math_type: 'TENSOR_OP_MATH', is_cudnn_frontend: true, workspace_size: 0 },
     fmha_scale: scale,
     is_flash_attention: true,
-    mask_type: causal ? 'CAUSAL' : 'NO_MASK',
+    mask_type: documents ? 'PADDING_CAUSAL' : causal ? 'CAUSAL' : 'NO_MASK',
     ...(window !== undefined && { sliding_window_length: window }),
-    max_seg_per_batch: 1,
+    max_seg_per_batch: documents?.perSample ?? 1,
     intermediate_tensor_shape: {
       element_type: 'BF16',
       dimensions: headsFirst(q).shape.with(3, sizeOf(k, 1)),

@@ -1,0 +1,66 @@
+import { add, compare, mul, or, sub } from '../stablehlo/arithmetic.ts';
+import type { Tensor } from '../stablehlo/builder.ts';
+import { gather } from '../stablehlo/gather.ts';
+import { reshape, sizeOf, sliceAxis, stack, transpose } from '../stablehlo/movement.ts';
+import { scan, sum } from '../stablehlo/reduce.ts';
+import { convert } from '../stablehlo/types.ts';
+
+/**
+ * The documents of a batch [B, T] in cuDNN's ragged layout. cuDNN sees B · M sequences of at most T tokens: the
+ * documents of all samples in their order, and then empty ones.
+ */
+export class PackedDocuments {
+  /** M. XLA takes 1 to mean that nothing is packed. */
+  readonly perSample: number;
+  readonly #count: number;
+  /** Each token's document, [B, T]. */
+  readonly #documentOf: Tensor;
+  /** The index among all tokens of each document's first one, [B · (M + 1)]. It is B · T for empty documents. */
+  readonly #starts: Tensor;
+
+  /** @param positions [B, T], and 0 where a document starts */
+  constructor(positions: Tensor, maxDocuments: number) {
+    const { builder, shape } = positions;
+    const [batchSize, length] = shape as [number, number];
+    this.perSample = Math.max(2, maxDocuments);
+    this.#count = batchSize * this.perSample;
+    const isStart = or(compare(positions, '==', 0), compare(builder.iota(shape, 1), '==', 0));
+    const documentOf = sub(scan('sum', reshape(convert(isStart, 'i32'), [batchSize * length]), 0), 1);
+    this.#documentOf = reshape(documentOf, shape);
+    this.#starts = sum(compare(documentOf, '<', builder.iota([this.#count + batchSize, 1], 0)), [1]);
+  }
+
+  /** Whether the batch has more than B · M documents, so that cuDNN would skip some. A scalar. */
+  overflows(): Tensor {
+    const tokens = sizeOf(this.#documentOf, 0) * sizeOf(this.#documentOf, 1);
+    return reshape(compare(sliceAxis(this.#starts, 0, this.#count, 1), '<', tokens), []);
+  }
+
+  /** [B, M]. */
+  lengths(): Tensor {
+    const [starts, ends] = [0, 1].map((first) => sliceAxis(this.#starts, 0, first, this.#count));
+    return reshape(sub(ends!, starts!), [sizeOf(this.#documentOf, 0), this.perSample]);
+  }
+
+  /** The offsets of the documents in the elements of `x`, which is [B, T, H, D], with the shape [B, M + 1]. */
+  offsetsIn(x: Tensor): Tensor {
+    return reshape(mul(this.#starts, sizeOf(x, 2) * sizeOf(x, 3)), [sizeOf(x, 0), this.perSample + 1]);
+  }
+
+  /** Softmax statistics from [B · M, H, T] to [B, H, T], so that a layer keeps no more of them than without packing. */
+  toSamples(statistics: Tensor): Tensor {
+    const { builder, shape } = this.#documentOf;
+    const tokens = reshape(builder.iota([shape[0]! * shape[1]!], 0), shape);
+    const positions = sub(tokens, gather(this.#starts, [this.#documentOf]));
+    return transpose(gather(statistics, [this.#documentOf, positions], [0, 2]), [0, 2, 1]);
+  }
+
+  /** The inverse of {@link toSamples}. cuDNN ignores the values after a document's end. */
+  toDocuments(statistics: Tensor): Tensor {
+    const [batchSize, heads, length] = statistics.shape as [number, number, number];
+    const byHead = reshape(transpose(statistics, [1, 0, 2]), [heads, batchSize * length]);
+    const starts = stack([sliceAxis(this.#starts, 0, 0, this.#count)], 1);
+    const tokens = add(starts, statistics.builder.iota([length], 0));
+    return transpose(gather(byHead, [tokens], [1]), [1, 0, 2]);
+  }
+}
