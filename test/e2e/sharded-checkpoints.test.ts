@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { existsSync, globSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
+import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
+import { S3Storage } from '../../worker/storage/s3.ts';
+import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
 import { range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
@@ -55,6 +59,42 @@ describe('workers with a sharded state @native', function () {
     const { code, termination } = await workers[1]!.ended;
     assert.deepEqual([code, termination?.reason], [2, 'StorageNotShared'], outputs(workers));
     assert.match(termination!.message, /initialWeights \(job:first\), but .* s3:\/\/ URL/);
+  });
+
+  it('download each value of a PyTorch file and of a checkpoint once from S3', async () => {
+    // More than one read of the file, and than one block of a shard.
+    const [inputs, outputs] = [2050, 2100];
+    const weight = Float32Array.from({ length: outputs * inputs }, (_, at) => at);
+    const s3 = await startS3Server();
+    try {
+      const [from, storage] = [`${s3.url}/pytorch.safetensors`, new S3Storage({ timeoutMs: () => 60_000 }, s3.config)];
+      const header = safetensorsHeader([{ name: 'fc.weight', shape: [outputs, inputs] }], {});
+      await storage.write(from, [header, ...byteChunks(weight)]);
+      const job: WorkerGroupOptions = {
+        program: programNamed('from-pytorch'),
+        parameters: { from, inputs, outputs },
+        sharding: 'Full',
+        globalBatchSize: 6,
+        checkpoint: { directory: s3.url },
+        env: { ...env, ...s3.env },
+      };
+      const assertDownloadedOnce = (pattern: RegExp) => {
+        const downloads = s3.proxy.downloads.splice(0).filter(({ path }) => pattern.test(path));
+        const headerBytes = downloads.reduce((sum, { bytes }) => sum + bytes, 0) - weight.byteLength;
+        assert.ok(headerBytes > 0 && headerBytes < 8000, `${headerBytes} bytes more than the values`);
+      };
+      await complete(rig, { ...job, worldSize: 2, processesPerWorker: 2, steps: 1 });
+      assertDownloadedOnce(/pytorch/);
+      await complete(rig, { ...job, worldSize: 3, steps: 2, attempt: 2 });
+      assertDownloadedOnce(/step-1\.shard/);
+
+      const kernel = new Float32Array(weight.length);
+      const file = `${s3.url}/models/default/job/model.safetensors`;
+      await storage.read(file, (await storage.stat(file))!.bytes - kernel.byteLength, new Uint8Array(kernel.buffer));
+      assert.ok(kernel.every((value, at) => value === (at % outputs) * inputs + Math.floor(at / outputs)));
+    } finally {
+      await s3.close();
+    }
   });
 
   it('keep the best model, and hand it to a job that resumes at another world size', async () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { globSync, statSync } from 'node:fs';
+import { globSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
 import { installProblem } from '../../worker/engine/install/installed.ts';
@@ -94,20 +94,23 @@ describe('a fully sharded language model that trains on four ranks, is killed an
       `      share of the state ${formatBytes(shareBytes)}, peak host memory ${peakBytes.map((bytes) => formatBytes(bytes)).join(', ')}`,
     );
 
-  it('ends with the weights of one rank, and each pod downloads the model once @native', async () => {
+  it('ends with the weights of one rank, and downloads each value of the model once @native', async () => {
     const hub = new HubServer(fixture('llama3'));
+    hub.token = 'secret';
     try {
       const job = {
         ...fineTuning('test/llama', 64, { max_position_embeddings: 64 }),
-        env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${rig.directory}/hub-0` },
+        env: { ...xla, HF_ENDPOINT: await hub.listen(), HF_TOKEN: hub.token, HF_HUB_CACHE: `${rig.directory}/hub-0` },
       };
       const pods = { processesPerWorker: 2, envByWorker: [{}, { HF_HUB_CACHE: `${rig.directory}/hub-1` }] };
       const { steps } = await killAndResume(job, async (attempt) => (attempt === 1 ? pods : {}));
-      const downloads = hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
-      assert.deepEqual(
-        downloads,
-        [1, 1, 2, 2].map((file) => `model-0000${file}-of-00002.safetensors`),
-      );
+      for (const name of [1, 2].map((file) => `model-0000${file}-of-00002.safetensors`)) {
+        const content = readFileSync(fixture(`llama3/${name}`));
+        const times = new Uint8Array(content.length);
+        for (const { first, end } of hub.served.filter((each) => each.name === name))
+          for (let at = first; at < end; at++) times[at]!++;
+        assert.deepEqual(new Set(times.subarray(8 + content.readUInt32LE())), new Set([1]), name);
+      }
       await complete(rig, {
         ...patience,
         ...job,

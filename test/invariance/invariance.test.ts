@@ -40,7 +40,7 @@ async function train(job: Job) {
     if (outcome instanceof Error) throw outcome;
     return outcome;
   });
-  const [{ losses, warnings, completions }] = results as [RankResult];
+  const [{ losses, warnings, completions, shardedWeights }] = results as [RankResult];
   const state = joined(results.map((each) => each.state));
   const savers = results.filter((each) => each.checkpoints.length > 0);
   const checkpoints = results[0]!.checkpoints.map((_, at) => joined(savers.map((each) => each.checkpoints[at]!)));
@@ -49,6 +49,7 @@ async function train(job: Job) {
     checkpoints,
     warnings,
     completions,
+    shardedWeights,
     peakBytes: Math.max(...results.map(({ peakBytes }) => peakBytes)),
     weights: state.tensors.flatMap(({ data }) => [...data]),
     losses: losses.map((_, update) => results.reduce((sum, each) => sum + each.losses[update]!, 0) / results.length),
@@ -216,6 +217,15 @@ describe('splitting the global batch over ranks, accumulation steps and validati
       const sharded = await train({ ...job, ...shardings.Full, engine: 'xla', precision: 'bfloat16' });
       const whole = await train(job);
       for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key], 0.03);
+    });
+
+    it('gathers NF4 weights bit for bit, next to adapters in bfloat16', async () => {
+      const job: Job = { program: 'quantizedModel', samples: 12, updates: 2, worldSize: 3, precision: 'bfloat16' };
+      const sharded = await train({ ...job, engine: 'xla', step: { sharding: 'Full', regathered: 1 } });
+      const whole = await train({ ...job, engine: 'xla', step: { sharding: 'None' } });
+      assert.equal(sharded.shardedWeights.filter((name) => name.endsWith('kernel')).length, 5);
+      for (const key of ['losses', 'weights'] as const) assertClose(sharded[key], whole[key], 1e-3);
+      assert.deepEqual(sharded.warnings, []);
     });
 
     it('ends with the state of the step whose validation stops the run', async () => {

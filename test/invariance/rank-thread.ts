@@ -18,10 +18,10 @@ import { runTraining } from '../../worker/step/run.ts';
 import { SnapshotLock } from '../../worker/step/snapshot-lock.ts';
 import { cases } from './cases.ts';
 import { type ProgramSpec, randomProgram } from './programs.ts';
-import { languageModel, shardedProgram } from './sharded-program.ts';
+import { languageModel, quantizedModel, shardedProgram } from './sharded-program.ts';
 
 export interface Job {
-  program: ProgramSpec | keyof typeof cases | 'languageModel' | Parameters<typeof shardedProgram>;
+  program: ProgramSpec | keyof typeof cases | 'languageModel' | 'quantizedModel' | Parameters<typeof shardedProgram>;
   /** Samples per optimizer update. */
   samples: number;
   updates: number;
@@ -54,6 +54,7 @@ export interface RankResult {
   warnings: string[];
   completions: string[];
   peakBytes: number;
+  shardedWeights: string[];
 }
 
 interface Message {
@@ -132,6 +133,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
 
 function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {
   if (program === 'languageModel') return languageModel;
+  if (program === 'quantizedModel') return quantizedModel;
   if (typeof program === 'string') return cases[program];
   if (!Array.isArray(program)) return randomProgram(program);
   const data = () => [{ x: new Float32Array(13 * 24), y: new Float32Array(24) }];
@@ -192,7 +194,16 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     },
   });
   engine.allReduce?.close();
-  return { state, checkpoints, losses, measures, warnings, completions, peakBytes };
+  return {
+    state,
+    checkpoints,
+    losses,
+    measures,
+    warnings,
+    completions,
+    peakBytes,
+    shardedWeights: [...training.sharding.weights],
+  };
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {

@@ -1,6 +1,8 @@
 import { type Node, transformer } from '../../worker/builtin/transformer.ts';
 import { generator } from '../../worker/engine/random.ts';
 import type { Tf } from '../../worker/engine/tf.ts';
+import { fromPretrained } from '../../worker/model-files/hugging-face/from-pretrained.ts';
+import { fixture } from '../../worker/model-files/hugging-face/testing/fine-tune.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../worker/program/define.ts';
 import { tiedOutputHead } from '../../worker/program/layers.ts';
 
@@ -51,6 +53,17 @@ export const languageModel: TrainingProgram = {
     metrics: ['perplexity'],
     completions: () => ({ model: decoder, tokenizer: tokenizer as never, prompts: ['12'], maxNewTokens: 3 }),
   },
+};
+
+/** QLoRA on a small Llama with random weights. */
+export const quantizedModel: TrainingProgram = {
+  model: async (tf) => {
+    const { build } = await fromPretrained(fixture('llama'), { config: { num_hidden_layers: 1 } });
+    return build(tf, { sequenceLength: contextLength, quantization: 'nf4', lora: { rank: 2 } });
+  },
+  loss: 'sparseSoftmaxCrossEntropy',
+  optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+  data: () => tokens(36),
 };
 
 /**

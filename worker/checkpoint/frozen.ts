@@ -6,6 +6,7 @@ import { storageError } from '../storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';
+import type { SendPiece } from './pieces.ts';
 import { type ShardWriters, writeShards } from './shard-files.ts';
 import { loadTensors, openTensors, readLayout, type StoredTensor } from './tensor-file.ts';
 
@@ -61,7 +62,7 @@ export async function openFrozen(
 }
 
 /**
- * Reads the frozen weights of a checkpoint into `targets`.
+ * Reads the frozen weights of a checkpoint into `targets`, as {@link loadTensors} does.
  * @returns the reason if they are missing or corrupt
  * @throws StorageError if the storage is unavailable
  */
@@ -70,8 +71,9 @@ export async function loadFrozen(
   layout: Layout,
   targets: readonly StateTensor[],
   storage: FileAccess,
+  send: SendPiece | undefined,
 ): Promise<string | undefined> {
   if (targets.length === 0) return undefined;
   const stored = await openFrozen(checkpoint, layout, storage);
-  return stored.ok ? await loadTensors(stored.value, targets) : stored.reason;
+  return stored.ok ? await loadTensors(stored.value, targets, send) : stored.reason;
 }

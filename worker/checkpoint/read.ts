@@ -8,6 +8,7 @@ import { loadFrozen } from './frozen.ts';
 import type { History } from './history.ts';
 import type { StoredIdentity } from './identity.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
+import type { SendPiece } from './pieces.ts';
 import { entryDigests } from './shard-files.ts';
 import { replicated, sharded } from './shards.ts';
 import { countersOf, type TrainingState } from './state.ts';
@@ -30,6 +31,8 @@ export interface CheckpointRequirements {
   initialize?: (() => Promise<unknown>) | undefined;
   /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
   onPeers?: ((task: ShardTask) => Promise<readonly string[]>) | undefined;
+  /** Set together with `onPeers`. */
+  send?: SendPiece | undefined;
 }
 
 /** Result of searching for a checkpoint to resume from. */
@@ -120,17 +123,18 @@ export async function loadState(
   const { earlyStopping } = layout.value;
   const wrong = jobMismatch(layout.value, requirements) ?? mismatchOf(layout.value, requirements.initial);
   if (wrong !== undefined) return { ok: false, reason: wrong };
-  const { tensors, frozen = [] } = requirements.initial;
+  const { initial, send } = requirements;
+  const { tensors, frozen = [] } = initial;
   const onAllRanks = async (part: 'frozen' | 'tensors', own: Promise<string | undefined>) => {
     const theirs = requirements.onPeers?.({ kind: 'load', file: file.path, part }) ?? [];
     await Promise.allSettled([own, theirs]);
     return [await own, ...(await theirs)].find(Boolean);
   };
   // This comes first, because `initialize` also overwrites the trained weights.
-  const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage));
+  const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage, send));
   if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
     return { ok: false, reason: frozenProblem };
-  const problem = await onAllRanks('tensors', loadTensors(openTensors(file, layout.value, storage), tensors));
+  const problem = await onAllRanks('tensors', loadTensors(openTensors(file, layout.value, storage), tensors, send));
   if (problem !== undefined) return { ok: false, reason: problem };
   const state = {
     ...countersOf(layout.value),
@@ -146,7 +150,12 @@ export async function loadState(
  * @returns a digest; or for `load`, why the checkpoint is unusable, or an empty string
  * @throws StorageError
  */
-export async function runShardTask(task: ShardTask, state: TrainingState, files: FileAccess): Promise<string> {
+export async function runShardTask(
+  task: ShardTask,
+  state: TrainingState,
+  files: FileAccess,
+  send: SendPiece,
+): Promise<string> {
   const { tensors, frozen = [] } = state;
   const targets = sharded(task.part === 'frozen' ? frozen : task.part === 'weights' ? withoutSlots(tensors) : tensors);
   if (task.kind === 'digest') return await digestShards(targets);
@@ -154,8 +163,8 @@ export async function runShardTask(task: ShardTask, state: TrainingState, files:
   const problem = await withFile(task.file, files, async (file) => {
     const layout = await readLayout(file);
     if (!layout.ok) return layout;
-    if (task.part === 'frozen') return await loadFrozen(task.file, layout.value, targets, files);
-    return await loadTensors(openTensors({ ...file, path: task.file }, layout.value, files), targets);
+    if (task.part === 'frozen') return await loadFrozen(task.file, layout.value, targets, files, send);
+    return await loadTensors(openTensors({ ...file, path: task.file }, layout.value, files), targets, send);
   });
   return (typeof problem === 'object' ? problem.reason : problem) ?? '';
 }

@@ -6,6 +6,7 @@ import type { FileAccess } from '../storage/storage.ts';
 import { digestTensors } from './digest.ts';
 import { openFile, type ReadableFile, readBytes } from './file.ts';
 import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';
+import { distribute, pieceOf, type SendPiece } from './pieces.ts';
 import { type ElementRange, overlap, rangeOf, shardsOverlapping } from './shards.ts';
 import { blockBytes, totalBytes } from './state-buffer.ts';
 
@@ -21,6 +22,8 @@ interface Block extends ElementRange {
 /** A tensor of an open checkpoint, with any number of shards. */
 export interface StoredTensor extends TensorSpec {
   sha256: string;
+  /** Those of all blocks. */
+  ranges: () => ElementRange[];
   /** The blocks that overlap a range, in order. Opens only their files. Throws CorruptError or StorageError. */
   blocks: (range: ElementRange) => Promise<Block[]>;
 }
@@ -58,7 +61,10 @@ export function openTensors(
       });
       return (await Promise.all(parts)).flat();
     };
-    return { name, shape, sha256, blocks };
+    const count = offset === undefined ? shards.length : 1;
+    const ranges = () =>
+      Array.from({ length: count }, (_, index) => blockRanges(rangeOf({ shape, shard: { index, count } }))).flat();
+    return { name, shape, sha256, ranges, blocks };
   });
 }
 
@@ -76,24 +82,21 @@ async function openShard(path: string, { name, sha256 }: { name: string; sha256:
 
 const blockElements = blockBytes / 4;
 
-/** Cuts a contiguous part of a tensor, whose `sha256` is that of all its blocks, and keeps what overlaps `range`. */
+/** Cuts a contiguous part of a tensor into blocks. */
+function blockRanges({ first, end }: ElementRange): ElementRange[] {
+  return Array.from({ length: Math.ceil((end - first) / blockElements) }, (_, at) => ({
+    first: first + at * blockElements,
+    end: Math.min(end, first + (at + 1) * blockElements),
+  }));
+}
+
+/** The blocks that overlap `range` of a contiguous part of a tensor, whose `sha256` is that of all its blocks. */
 function split({ file, label, offset, sha256, ...part }: Block, range: ElementRange): Block[] {
-  const wanted = overlap(part, range);
-  if (wanted.first >= wanted.end) return [];
-  const blocks: Block[] = [];
-  for (let at = Math.floor((wanted.first - part.first) / blockElements); ; at++) {
-    const first = part.first + at * blockElements;
-    if (first >= wanted.end) return blocks;
-    const end = Math.min(first + blockElements, part.end);
-    blocks.push({
-      file,
-      label,
-      first,
-      end,
-      offset: offset + at * blockBytes,
-      sha256: sha256.slice(64 * at, 64 * (at + 1)),
-    });
-  }
+  return blockRanges(part).flatMap((block, at) => {
+    const { first, end } = overlap(block, range);
+    const digest = sha256.slice(64 * at, 64 * (at + 1));
+    return first < end ? [{ ...block, file, label, offset: offset + at * blockBytes, sha256: digest }] : [];
+  });
 }
 
 /** Hides the latency of an object store. */
@@ -101,30 +104,36 @@ const concurrentReads = 8;
 
 /**
  * Fills each target, whole or a shard, from the stored tensor of its name, and verifies every block that it reads.
+ * A block with values of several shards is read by one of their ranks, so a target is complete only when all ranks of
+ * its copy of the state have returned.
+ * @param send required if a target is a shard
  * @returns the reason if a tensor is corrupt; the targets are overwritten even then
  * @throws StorageError
  */
 export async function loadTensors(
   stored: readonly StoredTensor[],
   targets: readonly StateTensor[],
+  send?: SendPiece,
 ): Promise<string | undefined> {
-  const byName = new Map(stored.map((tensor) => [tensor.name, tensor]));
+  const byName = new Map(stored.map((tensor, position) => [tensor.name, { ...tensor, position }]));
   const reads: (() => Promise<unknown>)[] = [];
   // These blocks are read in place, and then hashed on the thread pool.
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
-      const range = rangeOf(target);
+      const [range, shard] = [rangeOf(target), target.shard ?? { index: 0, count: 1 }];
       const source = byName.get(target.name);
       if (source?.shape.join() !== target.shape.join()) return `model mismatch in ${target.name}`;
       for (const block of await source.blocks(range)) {
-        const { first, end } = overlap(block, range);
-        const data = target.data.subarray(first - range.first, end - range.first);
-        if (data.length < block.end - block.first) {
-          reads.push(async () => data.set(await readVerified(block, range)));
-        } else {
+        const holders = shardsOverlapping(target.shape, shard.count, block);
+        if (holders.length === 1) {
+          const data = target.data.subarray(block.first - range.first, block.end - range.first);
           inner.push({ name: target.name, shape: [data.length], data, block });
           reads.push(() => readBlock(block, data));
+          // The holders take turns. Otherwise the first would read all tensors that are smaller than a block.
+        } else if (holders[source.position % holders.length] === shard.index) {
+          const read = async () => pieceOf(target.name, await readVerified(block, block), block);
+          reads.push(async () => await distribute(await read(), target, shard, send!));
         }
       }
     }

@@ -28,16 +28,19 @@ export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
 
-/** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
+/**
+ * Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails.
+ * For `readsParts`, see {@link openStateDict}.
+ */
 export async function matchPretrainedWeights(
-  { source, context }: { source: string; context: WeightSourceContext },
+  { source, context, readsParts = false }: { source: string; context: WeightSourceContext; readsParts?: boolean },
   layout: StateLayout,
   { weights, pretrained }: SavedModel,
   onProgress?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
   const quantized = quantizedShapes(pretrained);
   if (pretrained?.source?.name === source) {
-    const stateDict = await openStateDict(pretrained.source, onProgress);
+    const stateDict = await openStateDict(pretrained.source, onProgress, readsParts);
     return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
   }
   let passedOver: string | undefined;

@@ -1,3 +1,4 @@
+import { rangeOf } from '../checkpoint/shards.ts';
 import { mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
 import { dequantizeNf4, nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
@@ -8,7 +9,7 @@ import { type ModelTensor, readTensor, type SourceTensor } from './source-tensor
 
 /*
  * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted one at a
- * time, while they are read. Like all vectors, they are never sharded.
+ * time, while they are read.
  */
 
 /**
@@ -51,5 +52,5 @@ function converted(
     await readTensor(source, values);
     yield convert(values).subarray(range?.first, range?.end);
   }
-  return { name: source.name, shape, chunks };
+  return { name: source.name, shape, chunks, ranges: () => [rangeOf({ shape })] };
 }

@@ -56,7 +56,7 @@ async function weightsOf(file: string, stored: readonly StoredTensor[]): Promise
 
 /** Streams a tensor of a checkpoint. Its chunks throw StorageError if it is corrupt. */
 export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTensor {
-  const { name, shape, sha256 } = tensor;
+  const { name, shape, sha256, ranges } = tensor;
   async function* chunks(range = rangeOf(tensor)) {
     try {
       yield* streamTensor(tensor, range);
@@ -64,7 +64,7 @@ export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTens
       throw error instanceof CorruptError ? unusable(checkpoint, error.message) : error;
     }
   }
-  return { name, shape, sha256, chunks };
+  return { name, shape, sha256, chunks, ranges };
 }
 
 function unusable(file: string, reason: string): StorageError {

@@ -4,8 +4,6 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import * as fc from 'fast-check';
-import { memoryFile } from '../checkpoint/file.ts';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
@@ -17,10 +15,8 @@ import { initialize } from '../rank/compute/initialize.ts';
 import type { Context } from '../rank/context.ts';
 import { initializeWeights } from '../rank/initial-weights.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
-import { floatChunks } from './float-chunks.ts';
 import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
-import { readTensor, type SourceTensor } from './source-tensor.ts';
 import { materialize } from './testing/materialize.ts';
 import { writeModel } from './write-model.ts';
 
@@ -191,35 +187,6 @@ describe('initial weights', () => {
       const read = await materialize({ name: '', shape: [5, 4, 3], transposed: { outputs: 3, inputs: 4 }, chunks });
       assert.deepEqual(read.data, tf.transpose(tf.tensor(data, [3, 4, 5])).dataSync());
     }
-  });
-
-  it('are read in any range, which without a transposition touches no other bytes', async () => {
-    await tf.setBackend('cpu');
-    const values = Float32Array.from({ length: 60 }, (_, at) => at);
-    const halves = new Uint16Array(values.buffer).filter((_, at) => at % 2 === 1);
-    const file = memoryFile(new Uint8Array(halves.buffer));
-    const reads: number[][] = [];
-    const read = (offset: number, target: Uint8Array) => {
-      reads.push([offset, target.length]);
-      return file.read(offset, target);
-    };
-    const stored = { type: 'BF16', offset: 0, elements: 60 } as const;
-    const source: SourceTensor = {
-      name: '',
-      shape: [5, 4, 3],
-      chunks: (range) => floatChunks({ ...file, read }, stored, range),
-    };
-    const transposed = tf.transpose(tf.tensor(values, [3, 4, 5])).dataSync();
-    const property = fc.asyncProperty(fc.nat(59), fc.nat(59), async (a, b) => {
-      const [first, end] = [Math.min(a, b), Math.max(a, b) + 1];
-      const target = new Float32Array(end - first);
-      await readTensor({ ...source, transposed: { outputs: 3, inputs: 4 } }, target, first);
-      assert.deepEqual(target, transposed.slice(first, end));
-      reads.length = 0;
-      await readTensor(source, target, first);
-      assert.deepEqual([target, reads], [values.slice(first, end), [[2 * first, 2 * (end - first)]]]);
-    });
-    await fc.assert(property);
   });
 
   it('can be sharded across files with an index', async () => {

@@ -6,6 +6,8 @@ import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 export interface StreamedTensor extends TensorSpec {
   /** The values in row-major order, or a range of them. Each chunk is valid until the next one is requested. */
   chunks: (range?: ElementRange) => AsyncIterable<Float32Array>;
+  /** Set if the tensor is read in these units, of which a smaller range would read more than its own values. */
+  ranges?: (() => ElementRange[]) | undefined;
   /** Known for the tensors of a checkpoint. */
   sha256?: string;
 }
@@ -17,6 +19,7 @@ export type SourceTensor = ModelTensor & {
   /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
   transposed?: { outputs: number; inputs: number };
   addend?: ModelTensor | undefined;
+  ranges?: StreamedTensor['ranges'];
 };
 
 export function valuesOf(
@@ -27,17 +30,17 @@ export function valuesOf(
 }
 
 /**
- * Reads a tensor, or the part of it that starts at element `first`, into `target`, with one chunk of temporary memory.
- * Only that part of the file is read, unless the tensor is transposed: each stored row then has some of its values.
+ * Reads a tensor, or its stored values from `first` on, into `target`, with one chunk of temporary memory. A part of a
+ * transposed tensor must consist of whole stored rows, and is transposed as if it had no other outputs.
  */
 export async function readTensor(source: SourceTensor, target: Float32Array, first = 0): Promise<void> {
   if (target.length === 0) return;
   const { transposed, addend, shape } = source;
   const range = { first, end: first + target.length };
   let at = 0;
-  for await (const chunk of valuesOf(source, transposed ? undefined : range)) {
+  for await (const chunk of valuesOf(source, range)) {
     if (transposed === undefined) target.set(chunk, at);
-    else scatterTransposed(chunk, at, { ...transposed, elements: elementsOf(shape) }, target, first);
+    else scatterTransposed(chunk, at, transposed.inputs, elementsOf(shape) / transposed.outputs, target);
     at += chunk.length;
   }
   if (addend === undefined) return;
@@ -46,22 +49,21 @@ export async function readTensor(source: SourceTensor, target: Float32Array, fir
 }
 
 /**
- * @param chunkStart index of the chunk's first element in the stored tensor
- * @param targetStart index of the target's first element in the transposed tensor
+ * @param chunkStart index of the chunk's first element among the stored values of `target`
+ * @param columns the length of a stored row
  */
 function scatterTransposed(
   chunk: Float32Array,
   chunkStart: number,
-  { outputs, inputs, elements }: { outputs: number; inputs: number; elements: number },
+  inputs: number,
+  columns: number,
   target: Float32Array,
-  targetStart: number,
 ): void {
-  const columns = elements / outputs;
-  const window = columns / inputs;
+  const [outputs, window] = [target.length / columns, columns / inputs];
   for (let start = 0; start < Math.min(columns, chunk.length); start++) {
     const [row, column] = [Math.floor((chunkStart + start) / columns), (chunkStart + start) % columns];
-    const to = ((column % window) * inputs + Math.floor(column / window)) * outputs + row - targetStart;
-    const end = Math.min(Math.ceil((chunk.length - start) / columns), target.length - to);
-    for (let i = Math.max(0, -to); i < end; i++) target[to + i] = chunk[start + i * columns]!;
+    const to = ((column % window) * inputs + Math.floor(column / window)) * outputs + row;
+    const rows = Math.ceil((chunk.length - start) / columns);
+    for (let i = 0; i < rows; i++) target[to + i] = chunk[start + i * columns]!;
   }
 }

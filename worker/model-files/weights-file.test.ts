@@ -13,8 +13,8 @@ describe('ModelFiles', () => {
   it('times out if the headers or the body of the first response stall', async () => {
     const timedOut = { name: 'StorageError', code: 'failed', message: /\/a is unavailable: .*no response within/ };
     server.faults.push(() => {});
-    await assert.rejects(new ModelFiles(server.url('a'), 100).open(), timedOut);
+    await assert.rejects(new ModelFiles(server.url('a'), { timeoutMs: 100 }).open(), timedOut);
     server.faults.splice(0, 1, (response) => response.writeHead(200).write('01'));
-    await assert.rejects(new ModelFiles(server.url('a'), 100).open(), timedOut);
+    await assert.rejects(new ModelFiles(server.url('a'), { timeoutMs: 100 }).open(), timedOut);
   });
 });

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { defaultRetry, HttpFile, isTransientStatus } from '../data/shards/http.ts';
 import { formatBytes } from '../format.ts';
-import { httpGet } from '../io/http.ts';
+import { type Headers, httpGet } from '../io/http.ts';
 import { checkRelative, confine } from '../io/local-files.ts';
 import { RequestError } from '../io/network.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
@@ -18,19 +18,22 @@ export function isHttp(location: string): boolean {
 /** Files are held in memory only if their server ignores range requests. */
 const maxBufferedBytes = 1 << 30;
 
+interface HttpOptions {
+  headers: Headers | undefined;
+  /** Longest wait for the headers or the next bytes of a response. */
+  timeoutMs: number;
+}
+
 /** The files of one model: a manifest, an index or a weights file, and those that it names. */
 export class ModelFiles {
   readonly location: string;
-  readonly #timeoutMs: number;
+  readonly #options: HttpOptions;
   readonly #buffered = { bytes: 0 };
 
-  /**
-   * @param location a path, an `s3://` URL or an HTTP URL
-   * @param timeoutMs longest wait for the headers or the next bytes of an HTTP response
-   */
-  constructor(location: string, timeoutMs = defaultRetry.timeoutMs) {
+  /** @param location a path, an `s3://` URL or an HTTP URL */
+  constructor(location: string, { headers, timeoutMs = defaultRetry.timeoutMs }: Partial<HttpOptions> = {}) {
     this.location = location;
-    this.#timeoutMs = timeoutMs;
+    this.#options = { headers, timeoutMs };
   }
 
   /** Resolves a name in the manifest or index. Throws OutsideFolderError unless it is below the same folder. */
@@ -41,7 +44,7 @@ export class ModelFiles {
 
   /** Opens `location` or a sibling for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
-    if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
+    if (isHttp(location)) return await openHttp(location, this.#options, this.#buffered);
     // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
     const target = isS3(location) ? location : confine(location, path.dirname(this.location));
     const file = await openFile(target, defaultStorage);
@@ -50,8 +53,12 @@ export class ModelFiles {
   }
 }
 
-async function openHttp(url: string, timeoutMs: number, buffered: { bytes: number }): Promise<ReadableFile> {
-  const file = new HttpFile(new URL(url), { warn() {}, retry: { ...defaultRetry, timeoutMs } });
+async function openHttp(
+  url: string,
+  { headers: sent, timeoutMs }: HttpOptions,
+  buffered: { bytes: number },
+): Promise<ReadableFile> {
+  const file = new HttpFile(new URL(url), { headers: sent, warn() {}, retry: { ...defaultRetry, timeoutMs } });
   const unavailable = (cause: Error): never => {
     if ((cause instanceof ProgramError || cause instanceof RequestError) && !cause.retryable) throw cause;
     const why = textOf(cause instanceof ProgramError ? (cause.cause ?? cause) : cause);
@@ -64,7 +71,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
       return unavailable(cause);
     });
   // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
-  const { status, headers, body } = await timed(httpGet(new URL(url), { range: 'bytes=0-0' }, abort.signal));
+  const { status, headers, body } = await timed(httpGet(new URL(url), { ...sent, range: 'bytes=0-0' }, abort.signal));
   try {
     if (status !== 200 && status !== 206) {
       const error = new Error(`the server responded with ${status}`);

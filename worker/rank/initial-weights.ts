@@ -35,19 +35,17 @@ export async function initializeWeights(
     checkpoints: checkpointDirectory(context),
     job: context.config.job,
   };
-  const { rank, processesPerWorker } = context.config;
+  const { rank } = context.config;
   if (shards?.isRemote && jobIn(source ?? '') !== undefined) {
     const problem = `the weights are sharded, so rank ${rank} reads its part of initialWeights (${source}), but it does not see checkpoint.directory of rank 0`;
     const message = `${problem}; ${sharedStorageAdvice}`;
     throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message });
   }
-  const request = { state, ...(source !== undefined && { initialWeights: { source, context: places } }) };
-  if (source !== undefined && processesPerWorker > 1 && hasShardedWeights(state)) {
-    // The ranks of a pod share the cache of the Hub, and would all download the same files into it.
-    if (rank % processesPerWorker === 0) await compute.initialize({ ...request, opensOnly: true });
-    await shards?.allGather('download', '');
-  }
-  const { match } = await compute.initialize(request);
+  const receivers = source !== undefined && hasShardedWeights(state) ? shards?.receivers : undefined;
+  const initialWeights = source === undefined ? undefined : { source, context: places, receivers };
+  const { match } = await compute.initialize({ state, initialWeights });
+  // Until then, the other ranks still write to `state`.
+  if (receivers !== undefined) await shards?.allGather('initialized', '');
   if (match !== undefined && rank === 0) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
   return match?.messages;
 }

@@ -61,7 +61,7 @@ export async function rendezvous(
     backend: Backend;
     compute: ComputeLink;
     /** Called once the ranks are known to have the same number of shards. */
-    openStorage: () => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
+    openStorage: (buffer: TrainingState) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     retained: Retained;
     build: IdentifiedBuild;
   },
@@ -72,7 +72,9 @@ export async function rendezvous(
   const offered = await retained.snapshots?.offer();
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
   const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot, shards: count });
-  const { saver, shards } = await openStorage();
+  const buffer = retained.buffer ?? allocateState(layout);
+  retained.buffer = undefined;
+  const { saver, shards } = await openStorage(buffer);
   const { built, constants: measured } = await backend.connect(ranks);
   // GPU ranks have already agreed on their table of times, through NCCL.
   const constants = { ...measured, ...(await member.shareConstants(measured)) };
@@ -88,8 +90,6 @@ export async function rendezvous(
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const buffer = retained.buffer ?? allocateState(built.layout);
-  retained.buffer = undefined;
   const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards);
   const withProgram = { ...identified, program: [...context.program] };
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));

@@ -1,6 +1,7 @@
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { runShardTask, type ShardTask } from '../checkpoint/read.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
+import { PieceSender } from '../membership/pieces.ts';
 import type { Context } from './context.ts';
 import { type Restored, restore } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
@@ -34,8 +35,9 @@ export async function restoreWithPeers(
   shards: ShardGroup | undefined,
 ): Promise<{ restored: Restored & { isPartial?: true }; isRestored: boolean; savesNow: boolean }> {
   const { initial } = requirements;
+  using sender = shards && new PieceSender(shards.receivers);
   if (shards !== undefined && shards.rank > 0) {
-    const { step, savesNow, isFrozenStored } = await followSearch(shards, initial, initialize);
+    const { step, savesNow, isFrozenStored } = await followSearch(shards, initial, sender!, initialize);
     const state = { ...initial, step: step ?? 0 };
     const restored = { state, unusable: [], storedFrozen: isFrozenStored ? [] : undefined, isPartial: true as const };
     return { restored, isRestored: step !== undefined, savesNow };
@@ -48,6 +50,7 @@ export async function restoreWithPeers(
       ...(context.config.rank === 0 && {
         initialize: () => Promise.all([initialize(), shards && runOnPeers(shards, { kind: 'initialize' })]),
       }),
+      send: sender?.send,
       onPeers: shards && ((task) => runOnPeers(shards, task)),
     },
     identity,
@@ -69,13 +72,15 @@ async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<re
 async function followSearch(
   { allGather, files }: ShardGroup,
   buffer: TrainingState,
+  { send }: PieceSender,
   initialize: () => Promise<unknown>,
 ): Promise<SearchResult> {
   for (;;) {
     const [text = ''] = await allGather('restore', '');
     const task = JSON.parse(text) as PeerTask | SearchResult;
     if (task.kind === 'result') return task;
-    const result = task.kind === 'initialize' ? void (await initialize()) : await runShardTask(task, buffer, files);
+    const result =
+      task.kind === 'initialize' ? void (await initialize()) : await runShardTask(task, buffer, files, send);
     // The results of a thousand ranks must fit one control message.
     await allGather('restore', result?.slice(0, 500) ?? '');
   }

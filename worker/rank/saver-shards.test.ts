@@ -3,6 +3,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSyn
 import { tmpdir } from 'node:os';
 import { basename } from 'node:path';
 import * as fc from 'fast-check';
+import { placePiece, type SendPiece } from '../checkpoint/pieces.ts';
 import { readNewest, runShardTask, type ShardTask } from '../checkpoint/read.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
@@ -93,13 +94,12 @@ describe('checkpoints of a sharded state', function () {
     return { save, saver: savers[0]! };
   }
 
-  function restore(
-    [initial, ...others]: TrainingState[],
-    storage = defaultStorage,
-    initialize?: () => Promise<unknown>,
-  ) {
-    const onPeers = (task: ShardTask) => Promise.all(others.map((state) => runShardTask(task, state, storage)));
-    return readNewest(directory, { jobUid: 'job', initial: initial!, steps: 99, onPeers, initialize }, storage);
+  function restore(states: TrainingState[], storage = defaultStorage, initialize?: () => Promise<unknown>) {
+    const [initial, ...others] = states as [TrainingState, ...TrainingState[]];
+    const send: SendPiece = async (index, piece) =>
+      placePiece(piece, allTensors(states[index]!).find(({ name }) => name === piece.name)!);
+    const onPeers = (task: ShardTask) => Promise.all(others.map((state) => runShardTask(task, state, storage, send)));
+    return readNewest(directory, { jobUid: 'job', initial, steps: 99, onPeers, send, initialize }, storage);
   }
 
   async function assertRestores(layout: StateLayout, count: number, step: number, storage = defaultStorage) {
@@ -136,13 +136,12 @@ describe('checkpoints of a sharded state', function () {
     await fc.assert(property, { numRuns: 15 });
   });
 
-  it('are read only in the blocks that overlap a shard, and exported block by block', async () => {
+  it('are read once by any number of ranks, and exported block by block', async () => {
     const elements = blockBytes + 6;
     const layout = { tensors: [{ name: 'kernel', shape: [elements] }] };
     const states = buffers(layout, 2);
     const { save, saver } = await openSavers(states);
     await save(1);
-    await assertRestores(layout, 3, 1);
 
     const reads: number[] = [];
     const counting: Storage = Object.assign(Object.create(defaultStorage) as Storage, {
@@ -152,15 +151,18 @@ describe('checkpoints of a sharded state', function () {
         return defaultStorage.read(file, offset, target);
       },
     });
-    await runShardTask(
-      { kind: 'load', file: files('step-1.safetensors')[0]!, part: 'tensors' },
-      buffers(layout, 16)[1]!,
-      counting,
-    );
-    assert.deepEqual(
-      reads.filter((bytes) => bytes > 4096),
-      [blockBytes],
-    );
+    const blocks = [12, 12, ...Array<number>(4).fill(blockBytes)];
+    for (const count of [3, 16]) {
+      await assertRestores(layout, count, 1, counting);
+      // The other reads are those of headers.
+      assert.deepEqual(
+        reads
+          .splice(0)
+          .filter((bytes) => bytes === 12 || bytes > 4096)
+          .sort((a, b) => a - b),
+        blocks,
+      );
+    }
 
     const folder = await saver.writeModel({ namespace: 'a', name: 'net' }, { ...states[0]!, step: 1 }, history);
     const bytes = readFileSync(`${folder}/model.safetensors`);

@@ -2,10 +2,15 @@ import { randomUUID } from 'node:crypto';
 import { z } from 'zod';
 import { readJson } from '../checkpoint/file.ts';
 import { attemptDirectory } from '../checkpoint/job-directory.ts';
+import { placePiece } from '../checkpoint/pieces.ts';
 import { probeName, type ShardWriters } from '../checkpoint/shard-files.ts';
-import { hasShardedWeights, type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
+import type { TrainingState } from '../checkpoint/state.ts';
+import { allTensors, hasShardedWeights, type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
 import { rankNames } from '../format.ts';
+import { openControlPort } from '../membership/control-port.ts';
 import { RemoteFiles, serveFiles } from '../membership/files.ts';
+import { formatAddress } from '../membership/hosts.ts';
+import { type PieceReceivers, servePieces } from '../membership/pieces.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import type { FileAccess } from '../storage/storage.ts';
 import { codeOf, storageError } from '../storage/storage-error.ts';
@@ -25,26 +30,71 @@ export interface ShardGroup extends ShardWriters {
   directory: string;
   /** This rank reaches `directory` only through rank 0. */
   isRemote?: boolean;
-  /** Rejects the pending file operations. */
-  close: () => void;
+  receivers: PieceReceivers;
+}
+
+interface Attempt {
+  group: Group;
+  retained: Retained;
+  onFailure: (error: unknown) => void;
 }
 
 /**
- * Finds out which ranks see the storage of rank 0. The others reach their shard files through rank 0, which is too slow
- * for weights that need several pods. All ranks must call it concurrently.
- * @throws WorkerError on rank 0 if such weights have no shared storage; StorageError
+ * Lets the ranks reach their shard files, and each other's state buffers. All ranks must call it concurrently.
+ * @param open collects what must be closed before the next attempt
+ * @throws WorkerError on rank 0 if weights that need several pods have no shared storage; StorageError
  */
 export async function openShardGroup(
   context: Context,
-  { group, retained, onFailure }: { group: Group; retained: Retained; onFailure: (error: unknown) => void },
-  layout: StateLayout,
+  attempt: Attempt,
+  buffer: TrainingState,
+  open: DisposableStack,
 ): Promise<ShardGroup> {
+  return {
+    rank: context.config.rank,
+    allGather: (channel, value) => attempt.group.member.allGather(channel, value),
+    receivers: await receivePieces(context, attempt, buffer, open),
+    ...(await openFiles(context, attempt, buffer, open)),
+  };
+}
+
+/** Accepts the pieces that other ranks read for this one, and finds out where they accept theirs. */
+async function receivePieces(
+  { config: { rank, job, startupSeconds }, environment }: Context,
+  { group, retained }: Attempt,
+  buffer: TrainingState,
+  open: DisposableStack,
+): Promise<PieceReceivers> {
+  const { credentials } = group;
+  // Only the first process of a worker has a control port.
+  const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
+  if (control !== retained.control) open.defer(() => void control.close(0));
+  const targets = new Map(allTensors(buffer).map((tensor) => [tensor.name, tensor]));
+  open.defer(
+    servePieces(control.server, job.attempt, (piece) => {
+      placePiece(piece, targets.get(piece.name)!);
+      group.coordinator?.restartStartupTimeout();
+    }),
+  );
+  const own = formatAddress({ host: (await group.host()) ?? '', port: control.port });
+  const addresses = (await group.member.allGather('pieces', own)).with(0, group.rank0() ?? '');
+  const count = shardCount(buffer)!;
+  const lowest = rank - (rank % count);
+  const peers = addresses.map((address, rank) => ({ rank, address })).slice(lowest, lowest + count);
+  return { peers, credentials, attempt: job.attempt, timeoutMs: 1000 * startupSeconds };
+}
+
+/** Ranks that do not see the storage of rank 0 go through it, which is too slow for weights that need several pods. */
+async function openFiles(
+  context: Context,
+  { group, retained, onFailure }: Attempt,
+  layout: StateLayout,
+  open: DisposableStack,
+): Promise<Pick<ShardGroup, 'directory' | 'files' | 'isRemote'>> {
   const { config, log } = context;
   const { rank, job, processesPerWorker } = config;
   const storage = jobStorage(context);
-  const allGather: ShardGroup['allGather'] = (channel, value) => group.member.allGather(channel, value);
-  const { directory, remoteRanks } = await probeStorage(context, allGather);
-  const direct = { rank, allGather, directory, files: storage, close() {} };
+  const { directory, remoteRanks } = await probeStorage(context, group.member);
   if (rank === 0 && remoteRanks.length > 0) {
     const problem = `${rankNames(remoteRanks)} cannot write to checkpoint.directory (${directory}) of rank 0`;
     if (hasShardedWeights(layout) && shardCount(layout)! > processesPerWorker) {
@@ -53,14 +103,14 @@ export async function openShardGroup(
     }
     log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${sharedStorageAdvice}`);
     const onRead = () => group.coordinator?.restartStartupTimeout();
-    const close = serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead });
-    return { ...direct, close };
+    open.defer(serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead }));
   }
-  if (!remoteRanks.includes(rank)) return direct;
+  if (!remoteRanks.includes(rank)) return { directory, files: storage };
   const remote = new RemoteFiles(group.rank0()!, group.credentials, job.attempt, (why) => {
     const message = `could not reach the checkpoint files of rank 0: ${why}`;
     onFailure(new WorkerError({ class: 'peerLost', reason: 'PeerLost', message, blamedRank: 0 }));
   });
+  open.defer(() => remote.close());
   // checkpoint.resumeFrom may be in S3.
   const at = (file: string): FileAccess => (isS3(file) ? storage : remote);
   const files: FileAccess = {
@@ -68,13 +118,13 @@ export async function openShardGroup(
     read: (file, offset, target) => at(file).read(file, offset, target),
     write: (file, content) => at(file).write(file, content),
   };
-  return { ...direct, files, isRemote: true, close: () => remote.close() };
+  return { directory, files, isRemote: true };
 }
 
 /** Rank 0 writes a random token. A rank shares its volume if it reads that token at the same path, and can write. */
 async function probeStorage(
   context: Context,
-  allGather: ShardGroup['allGather'],
+  member: Group['member'],
 ): Promise<{ directory: string; remoteRanks: number[] }> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const [own, storage] = [checkpointDirectory(context), jobStorage(context)];
@@ -86,7 +136,7 @@ async function probeStorage(
   };
   const token = JSON.stringify([own, randomUUID()]);
   if (rank === 0) await storage.write(probe, [Buffer.from(token)]).catch(fail);
-  const [offered = ''] = await allGather('probe', rank === 0 ? token : '');
+  const [offered = ''] = await member.allGather('probe', rank === 0 ? token : '');
   const [directory, expected] = JSON.parse(offered) as [string, string];
   const isShared = async () => {
     if (own !== directory || (await readJson(probe, z.array(z.string()), storage))?.[1] !== expected) return false;
@@ -96,7 +146,7 @@ async function probeStorage(
   };
   const isDenied = (error: Error) => ['EACCES', 'EPERM', 'EROFS'].includes(codeOf(error.cause ?? error) ?? '');
   const sees = await isShared().catch((error: Error) => (isDenied(error) ? false : fail(error)));
-  const answers = await allGather('probe', String(sees));
+  const answers = await member.allGather('probe', String(sees));
   if (rank === 0) await storage.remove(probe).catch(fail);
   return { directory, remoteRanks: [...answers.keys()].filter((each) => each > 0 && answers[each] !== 'true') };
 }

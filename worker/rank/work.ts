@@ -3,7 +3,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
+import { shardCount } from '../checkpoint/state-buffer.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Announcement, Stop } from '../membership/generated/control.ts';
@@ -66,6 +66,7 @@ class Attempt {
   readonly #tracker = new ValidationTracker();
   readonly #joined = Promise.withResolvers<Member>();
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
+  readonly #shardServices = new DisposableStack();
   /** Set on rank 0, and on all ranks if the state is sharded. */
   #saver: Saver | undefined;
   #shards: ShardGroup | undefined;
@@ -99,8 +100,8 @@ class Attempt {
     open.defer(() => telemetry.close());
     // The next attempt overwrites the state buffer, and would fence a pending write.
     unwind.defer(() => this.#saver?.flush());
-    unwind.defer(() => this.#shards?.close());
-    open.defer(() => this.#shards?.close());
+    unwind.use(this.#shardServices);
+    open.use(this.#shardServices);
 
     this.#onAnnouncement(announcements.latest);
     announcements.on('change', this.#onAnnouncement);
@@ -158,8 +159,8 @@ class Attempt {
     this.#backend = backend;
     open.defer(backend.close);
     telemetry.countBytes(backend.sentBytes);
-    const openStorage = async () => {
-      if (shardCount(built.layout) !== undefined) await this.#openShards(group, built.layout);
+    const openStorage = async (buffer: TrainingState) => {
+      if (shardCount(buffer) !== undefined) await this.#openShards(group, buffer);
       return { saver: this.#saver, shards: this.#shards };
     };
     return await this.#failure.race(
@@ -167,9 +168,10 @@ class Attempt {
     );
   }
 
-  async #openShards(group: Group, layout: StateLayout): Promise<void> {
+  async #openShards(group: Group, buffer: TrainingState): Promise<void> {
     const { telemetry, retained } = this.#resources;
-    this.#shards = await openShardGroup(this.#context, { group, retained, onFailure: this.#failure.fail }, layout);
+    const attempt = { group, retained, onFailure: this.#failure.fail };
+    this.#shards = await openShardGroup(this.#context, attempt, buffer, this.#shardServices);
     this.#saver ??= openSaver(this.#context, this.#failure, telemetry, this.#shards.directory);
     this.#saver.setWriters(this.#shards);
   }

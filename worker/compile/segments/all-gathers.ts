@@ -1,5 +1,5 @@
 import type { Bucket } from '../../communication/types.ts';
-import type { Graph, ValueId } from '../../graph/graph.ts';
+import { type Graph, inputsOf, type ValueId } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import { submissions, waits } from './gradient-buffers.ts';
 import { isMatrix } from './mixed-precision.ts';
@@ -37,13 +37,15 @@ export interface AllGather {
 }
 
 /**
- * The weights that `Hybrid` and `Full` shard: matrices and filters, whether trained or frozen. Vectors are too small to
- * matter and are computed with in float32, and a constraint needs its whole tensor.
+ * The weights that `Hybrid` and `Full` shard: matrices and filters, whether trained, frozen or packed in NF4. Other
+ * vectors are too small to matter and are computed with in float32, and a constraint needs its whole tensor.
  */
-export function shardableWeights({ variables, constants, values }: Graph): Set<string> {
+export function shardableWeights({ variables, constants, values, nodes }: Graph): Set<string> {
+  const packed = new Set(nodes.filter(({ kernel }) => kernel === 'DequantizeNf4').flatMap(inputsOf));
   const trained = variables.filter(({ kind, constraint }) => kind === 'trained' && constraint === undefined);
   const frozen = constants.flatMap(({ value, weight }) => (weight === undefined ? [] : [{ value, name: weight }]));
-  return new Set([...trained, ...frozen].filter(({ value }) => isMatrix(values[value]!)).map(({ name }) => name));
+  const large = [...trained, ...frozen].filter(({ value }) => isMatrix(values[value]!) || packed.has(value));
+  return new Set(large.map(({ name }) => name));
 }
 
 /** The actions before each of the segments 0 to `last`. All-gathers run in the given order, `prefetch` at a time. */

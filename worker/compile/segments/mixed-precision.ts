@@ -19,7 +19,7 @@ const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
  * - The model's contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's
  *   autocast, this includes the residual stream.
  * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. So are the
- *   `gathered` copies of sharded weights.
+ *   `gathered` copies of sharded matrices. The words of NF4 stay f32, which keeps their bits.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - So is everything between the model's last contraction and its gradient, which covers any loss.
  */
@@ -35,7 +35,7 @@ export function assignElementTypes(
   for (const { value, weight } of graph.constants) {
     if (weight !== undefined && isMatrix(graph.values[value]!)) types[value] = 'bf16';
   }
-  for (const value of gathered) types[value] = 'bf16';
+  for (const value of gathered) if (isMatrix(graph.values[value]!)) types[value] = 'bf16';
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {

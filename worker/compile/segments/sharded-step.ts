@@ -177,8 +177,14 @@ export class ShardedStep implements GradientExchange {
     const again = values.filter(
       (id) => firstUse(segments, [id]) < regathered * middle && !segments[middle]!.parameters.has(id),
     );
+    // A buffer has one element type, so NF4 words are gathered apart from weights in bfloat16.
     const byUse = (ids: readonly ValueId[], segmentOf: (id: ValueId) => number) =>
-      [...Map.groupBy(ids, segmentOf)].filter(([segment]) => segment < Infinity).sort(([a], [b]) => a - b);
+      [...Map.groupBy(ids, segmentOf)]
+        .filter(([segment]) => segment < Infinity)
+        .sort(([a], [b]) => a - b)
+        .flatMap(([segment, used]) =>
+          [...Map.groupBy(used, (id) => step.typeOf(id).type).values()].map((group) => [segment, group] as const),
+        );
     const forward = byUse(values, (id) => Math.min(middle, firstUse(segments, [id])));
     const groups = [...forward, ...byUse(again, (id) => firstUse(segments, [id], middle))];
     const buffers = groups.map(([, ids], at) => {

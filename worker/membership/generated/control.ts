@@ -29,6 +29,20 @@ export const protobufPackage = "hayate.membership.v1";
 
 export const protobufFileName = "control.proto";
 
+/** See checkpoint/pieces.ts. */
+export interface Piece {
+  readonly attempt: number;
+  readonly name: string;
+  readonly first: number;
+  readonly width: number;
+  readonly stride: number;
+  readonly offset: number;
+  readonly data: Uint8Array;
+}
+
+export interface Placed {
+}
+
 export interface FileRequest {
   readonly attempt: number;
   readonly path: string;
@@ -302,6 +316,153 @@ export interface ExecutableRequest {
 export interface Chunk {
   readonly data: Uint8Array;
 }
+
+function createBasePiece(): Piece {
+  return { attempt: 0, name: "", first: 0, width: 0, stride: 0, offset: 0, data: new Uint8Array(0) };
+}
+
+export const Piece: MessageFns<Piece> = {
+  encode(message: Piece, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.attempt !== 0) {
+      writer.uint32(8).uint32(message.attempt);
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    if (message.first !== 0) {
+      writer.uint32(24).uint64(message.first);
+    }
+    if (message.width !== 0) {
+      writer.uint32(32).uint64(message.width);
+    }
+    if (message.stride !== 0) {
+      writer.uint32(40).uint64(message.stride);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(48).uint64(message.offset);
+    }
+    if (message.data.length !== 0) {
+      writer.uint32(58).bytes(message.data);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Piece {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePiece() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.attempt = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.first = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.width = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.stride = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.data = reader.bytes();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePlaced(): Placed {
+  return {};
+}
+
+export const Placed: MessageFns<Placed> = {
+  encode(_: Placed, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Placed {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePlaced() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
 
 function createBaseFileRequest(): FileRequest {
   return { attempt: 0, path: "", offset: 0, bytes: 0, data: new Uint8Array(0) };
@@ -2984,6 +3145,45 @@ export interface FilesClient extends Client {
 export const FilesClient = makeGenericClientConstructor(FilesService, "hayate.membership.v1.Files") as unknown as {
   new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): FilesClient;
   service: typeof FilesService;
+  serviceName: string;
+};
+
+/** Served during an attempt by every rank that holds shards of the state, for the values that others have read for it. */
+export type PiecesService = typeof PiecesService;
+export const PiecesService = {
+  put: {
+    path: "/hayate.membership.v1.Pieces/Put" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: Piece): Buffer => Buffer.from(Piece.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Piece => Piece.decode(value),
+    responseSerialize: (value: Placed): Buffer => Buffer.from(Placed.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Placed => Placed.decode(value),
+  },
+} as const;
+
+export interface PiecesServer extends UntypedServiceImplementation {
+  put: handleUnaryCall<Piece, Placed>;
+}
+
+export interface PiecesClient extends Client {
+  put(request: Piece, callback: (error: ServiceError | null, response: Placed) => void): ClientUnaryCall;
+  put(
+    request: Piece,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Placed) => void,
+  ): ClientUnaryCall;
+  put(
+    request: Piece,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Placed) => void,
+  ): ClientUnaryCall;
+}
+
+export const PiecesClient = makeGenericClientConstructor(PiecesService, "hayate.membership.v1.Pieces") as unknown as {
+  new (address: string, credentials: ChannelCredentials, options?: Partial<ClientOptions>): PiecesClient;
+  service: typeof PiecesService;
   serviceName: string;
 };
 

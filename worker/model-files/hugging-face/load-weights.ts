@@ -53,22 +53,29 @@ export function checkDeclaredSize(
   throw modelError(source.name, `config.json does not match the weights: ${sizes}; download the whole model again`);
 }
 
-/** Downloads the weights unless they are cached, and opens them without reading values. */
+/**
+ * Downloads the weights unless they are cached, and opens them without reading values.
+ * @param readsParts leaves the files that are not cached on the Hub, to be read by byte range
+ */
 export async function openStateDict(
   { name, commit }: PretrainedSource,
   onProgress?: (progress: DownloadProgress) => void,
+  readsParts = false,
 ): Promise<StreamedTensor[]> {
   const repository = await openRepository(name, commit, process.env);
   const file = weightsFileOf(repository);
-  const isIndex = file.endsWith('.json');
-  const [path] = (await repository.fetch([file], isIndex ? undefined : onProgress)) as [string];
-  if (isIndex) {
+  let shards = [file];
+  if (file.endsWith('.json')) {
+    const [path] = (await repository.fetch([file])) as [string];
     const index = shardIndex.safeParse(parseJson(name, file, readConfined(path, maxBytesOf(file)))).data;
     if (index === undefined) throw modelError(name, `${file} has no valid weight_map`);
-    const paths = await repository.fetch([...new Set(Object.values(index.weight_map))], onProgress);
-    return await readShards(paths, (shard) => readWeights(shard, '/'));
+    shards = [...new Set(Object.values(index.weight_map))];
   }
-  return await readWeights(path, '/');
+  if (!readsParts) await repository.fetch(shards, onProgress);
+  return await readShards(shards, async (shard) => {
+    const { url, headers } = repository.remote?.(shard) ?? {};
+    return await readWeights(url ?? (await repository.fetch([shard]))[0]!, '/', headers);
+  });
 }
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */
@@ -150,10 +157,11 @@ function checkBackbone(modelName: string, leftOver: readonly StreamedTensor[], p
   throw modelError(modelName, `${problem}; check model_type and the overrides in config`);
 }
 
-/** Compares one chunk, since a table may have gigabytes and training changes all of it. */
+/** Compares a few rows, since a table may have gigabytes and training changes all of it. */
 async function startEqually(a: StreamedTensor, b: StreamedTensor | undefined): Promise<boolean> {
   const start = async (tensor: StreamedTensor | undefined) => {
-    for await (const chunk of tensor?.chunks() ?? []) return chunk.slice();
+    for await (const chunk of tensor?.chunks({ first: 0, end: Math.min(2 ** 14, elementsOf(tensor.shape)) }) ?? [])
+      return chunk.slice();
     return undefined;
   };
   return isDeepStrictEqual(await start(a), await start(b));

@@ -1,22 +1,25 @@
-import { rangeOf } from '../../checkpoint/shards.ts';
+import { distribute } from '../../checkpoint/pieces.ts';
+import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
+import type { PieceReceivers } from '../../membership/pieces.ts';
 import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
 import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
-import { readTensor } from '../../model-files/source-tensor.ts';
+import { planReads, readPiece } from '../../model-files/sharded-reading.ts';
+import { readTensor, type SourceTensor } from '../../model-files/source-tensor.ts';
 
 export interface InitializeRequest {
   /** The state buffer. */
   state: TrainingState;
   /** Set if the weights come from rank 0. */
   slotsOnly?: boolean;
-  /** Downloads the initial weights, but does not read them. */
-  opensOnly?: boolean;
-  initialWeights?: { source: string; context: WeightSourceContext };
+  /** With `receivers`, this rank reads its share of the files, and sends the others their parts of it. */
+  initialWeights?: { source: string; context: WeightSourceContext; receivers?: PieceReceivers | undefined } | undefined;
 }
 
 export interface Initialized {
@@ -28,7 +31,7 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
-  { state, slotsOnly = false, opensOnly = false, initialWeights }: InitializeRequest,
+  { state, slotsOnly = false, initialWeights }: InitializeRequest,
   onDownload?: (progress: DownloadProgress) => void,
   onRead?: (tensors: number, total: number) => void,
 ): Promise<Initialized> {
@@ -41,18 +44,47 @@ export async function initialize(
     );
     return { kind: 'initialized' };
   }
-  const { source } = initialWeights;
-  const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
-  if (opensOnly) return { kind: 'initialized' };
+  const { source, context, receivers } = initialWeights;
+  const fit = await matchPretrainedWeights(
+    { source, context, readsParts: receivers !== undefined },
+    state,
+    model,
+    onDownload,
+  );
   try {
-    const targets = allTensors(state).filter(({ name }) => fit.sources.has(name));
-    for (const [at, target] of targets.entries()) {
-      await readTensor(fit.sources.get(target.name)!, target.data, rangeOf(target).first);
-      onRead?.(at + 1, targets.length);
-    }
+    const onProgress = (done: number) => onRead?.(Math.round(done * fit.sources.size), fit.sources.size);
+    await (receivers ? readShare(fit.sources, state, receivers, onProgress) : readAll(fit.sources, state, onProgress));
   } catch (cause) {
-    throw weightsError(source, cause);
+    throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
   await initializeState(initializers, state, fit.matched);
   return { kind: 'initialized', match: { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) } };
+}
+
+type Sources = ReadonlyMap<string, SourceTensor>;
+
+async function readAll(sources: Sources, state: TrainingState, onProgress: (fraction: number) => void): Promise<void> {
+  const targets = allTensors(state).filter(({ name }) => sources.has(name));
+  for (const [at, { name, data }] of targets.entries()) {
+    await readTensor(sources.get(name)!, data);
+    onProgress((at + 1) / targets.length);
+  }
+}
+
+async function readShare(
+  sources: Sources,
+  state: TrainingState,
+  receivers: PieceReceivers,
+  onProgress: (fraction: number) => void,
+): Promise<void> {
+  // The compute threads of other jobs start without loading gRPC.
+  const { PieceSender } = await import('../../membership/pieces.ts');
+  using sender = new PieceSender(receivers);
+  const targets = new Map(allTensors(state).map((tensor) => [tensor.name, tensor]));
+  const shard = sharded(allTensors(state))[0]!.shard!;
+  const reads = planReads([...sources.values()], shard);
+  for (const [at, read] of reads.entries()) {
+    await distribute(await readPiece(read), targets.get(read.source.name)!, shard, sender.send);
+    onProgress((at + 1) / reads.length);
+  }
 }

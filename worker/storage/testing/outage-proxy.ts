@@ -20,6 +20,8 @@ export class OutageProxy {
   #outage: { kind: Outage; matches: RegExp; requests: number } | undefined;
   /** Requests that outages have affected so far. */
   affectedRequests = 0;
+  /** The size of the server's response to each GET request. */
+  readonly downloads: { path: string; bytes: number }[] = [];
 
   constructor(targetPort: number) {
     this.#targetPort = targetPort;
@@ -49,7 +51,7 @@ export class OutageProxy {
   }
 
   #handle(incoming: IncomingMessage, response: ServerResponse): void {
-    const { method, url: path, headers } = incoming;
+    const { method, url: path = '', headers } = incoming;
     const outage = this.#outage;
     const kind = outage?.matches.test(`${method} ${path}`) === true && outage.requests-- > 0 ? outage.kind : undefined;
     if (kind !== undefined) this.affectedRequests++;
@@ -60,6 +62,7 @@ export class OutageProxy {
     const forwarded = request(target, (answer) => {
       if (response.destroyed) return void answer.destroy();
       if (kind === 'lostResponse') return void answer.resume().on('end', () => response.destroy());
+      if (method === 'GET') this.downloads.push({ path, bytes: Number(answer.headers['content-length']) });
       response.writeHead(answer.statusCode ?? 502, answer.headers);
       if (kind === undefined) pipeline(answer, response, () => {});
       else answer.once('data', (chunk: Buffer) => response.write(chunk.subarray(0, -1), () => response.destroy()));

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { HttpFile, isTransientStatus } from '../../../data/shards/http.ts';
 import { hubAccess } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
-import { httpGet, nameOf, readAtMost } from '../../../io/http.ts';
+import { type Headers, httpGet, nameOf, readAtMost } from '../../../io/http.ts';
 import { parseBoundedJson } from '../../../io/json.ts';
 import { ProgramError, textOf } from '../../../program/program-error.ts';
 import type { Env, HubFile } from './cache.ts';
@@ -15,6 +15,11 @@ const modelInfo = z.object({ sha: objectId });
 const tree = z.array(
   z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
 );
+
+export interface HubLocation {
+  url: string;
+  headers: Headers;
+}
 
 /** Reads one model through the Hub's HTTP API. Throws DataUnavailableError if a retry may help, else ProgramError. */
 export class HubClient {
@@ -45,11 +50,15 @@ export class HubClient {
     };
   }
 
+  locate(commit: string, name: string): HubLocation {
+    return { url: `${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`, headers: this.#headers };
+  }
+
   /** Resumes after network errors. */
   async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
-    const url = new URL(`${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`);
+    const { url, headers } = this.locate(commit, name);
     try {
-      for await (const chunk of new HttpFile(url, { headers: this.#headers, warn() {} }).stream()) {
+      for await (const chunk of new HttpFile(new URL(url), { headers, warn() {} }).stream()) {
         yield chunk;
         onBytes(chunk.length);
       }

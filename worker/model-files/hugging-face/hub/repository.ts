@@ -7,7 +7,7 @@ import { confine } from '../../../io/local-files.ts';
 import type { PretrainedSource } from '../../../program/pretrained.ts';
 import { ProgramError } from '../../../program/program-error.ts';
 import { type Env, HubCache } from './cache.ts';
-import { HubClient } from './client.ts';
+import { HubClient, type HubLocation } from './client.ts';
 
 export interface DownloadProgress {
   bytes: number;
@@ -24,6 +24,8 @@ export interface Repository {
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
+  /** Where the Hub serves a file that is not cached. */
+  remote?: (name: string) => HubLocation | undefined;
 }
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
@@ -117,7 +119,10 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };
   const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
-  return { source: { name: model, commit }, names: files.map(({ name }) => name), weightsBytes, fetch };
+  const names = files.map(({ name }) => name);
+  const remote = (name: string) =>
+    names.includes(name) && cache.find(commit, name) === undefined ? client.locate(commit, name) : undefined;
+  return { source: { name: model, commit }, names, weightsBytes, fetch, remote };
 }
 
 function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {

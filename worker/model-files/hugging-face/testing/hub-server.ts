@@ -11,6 +11,8 @@ export const commit = 'c0'.repeat(20);
 export class HubServer {
   /** Names of the requested files. */
   readonly downloads: string[] = [];
+  /** The bytes of each response with a file or a part of it. */
+  readonly served: { name: string; first: number; end: number }[] = [];
   /** Commits that are still served, with the same files, but that no branch points to. */
   readonly formerCommits: string[] = [];
   /** Makes the models gated. */
@@ -46,16 +48,21 @@ export class HubServer {
     else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));
     else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
       response.writeHead(401).end();
-    else this.#download(name, response);
+    else this.#download(name, headers.range, response);
   }
 
-  #download(name: string, response: ServerResponse): void {
+  #download(name: string, range = '', response: ServerResponse): void {
     const [content, fault] = [readFileSync(join(this.#folder, name)), this.fault];
     this.fault = undefined;
     this.downloads.push(name);
-    response.writeHead(200, { 'content-length': content.length });
-    if (fault === undefined) response.end(content);
-    else fault(content, response);
+    // A request for the rest of a file gets all of it, as from a mirror that ignores ranges.
+    const [isPart, first = 0, last = content.length - 1] = /^bytes=(\d+)-(\d+)$/.exec(range) ?? [];
+    const part = content.subarray(Number(first), Number(last) + 1);
+    this.served.push({ name, first: Number(first), end: Number(last) + 1 });
+    if (isPart) response.setHeader('content-range', `bytes ${first}-${last}/${content.length}`);
+    response.writeHead(isPart ? 206 : 200, { 'content-length': part.length });
+    if (fault === undefined) response.end(part);
+    else fault(part, response);
   }
 
   #entry(path: string) {
