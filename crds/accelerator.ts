@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import type { Rule } from './cel-rule.ts';
 
 /** Extended resource name of the NVIDIA device plugin. */
 export const gpuResource = 'nvidia.com/gpu';
@@ -54,17 +55,6 @@ export function deviceOf(workers: Workers): 'cpu' | 'gpu' {
   return acceleratorOf(workers) !== '' || claimsGpus(workers) ? 'gpu' : 'cpu';
 }
 
-/** True if the worker container requests GPUs that would stay idle because `resourceName` is empty. */
-export function hasIdleGpus(workers: Workers): boolean {
-  return workers.resourceName === '' && gpuLimits(workers).some(([name]) => name !== gpuResource);
-}
-
-/** False if the worker container's GPU limit differs from its number of processes. */
-export function hasGpuForEachProcess(workers: Workers & { processesPerWorker: number }): boolean {
-  const count = limitsOf(workers).get(acceleratorOf(workers));
-  return count === undefined || count === String(workers.processesPerWorker);
-}
-
 const count = z
   .union([z.number().multipleOf(1), z.string()])
   .optional()
@@ -106,12 +96,13 @@ export function requestsGpu(workers: string): string {
   return `((${exist} && ${has(gpuResource)} && ${text(gpuResource)} != '0') || (${hasClaims}))`;
 }
 
-/** CEL equivalent of {@link hasIdleGpus}, for the GPU resources listed in {@link limits}. */
-export const noIdleGpus = {
+/** GPUs would stay idle if `resourceName` is empty. CEL sees only the GPU resources listed in {@link limits}. */
+export const noIdleGpus: Rule<Workers> = {
   rule: idleGpusRule(),
   message:
     "the worker would not use its GPUs: set workers.resourceName to the GPU resource in resources.limits of the worker's container",
   fieldPath: '.resourceName',
+  holds: (workers) => workers.resourceName !== '' || gpuLimits(workers).every(([name]) => name === gpuResource),
 };
 
 function idleGpusRule(): string {
@@ -120,12 +111,13 @@ function idleGpusRule(): string {
   return `self.resourceName != '' || !(${exist}) || !(${idle.join(' || ')})`;
 }
 
-/** CEL equivalent of {@link hasGpuForEachProcess}, for the GPU resources listed in {@link limits}. */
-export const gpuForEachProcess = {
+export const gpuForEachProcess: Rule<Workers & { processesPerWorker: number }> = {
   rule: gpuForEachProcessRule(),
   message:
     "each worker process uses one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container",
   fieldPath: '.processesPerWorker',
+  holds: (workers) =>
+    [undefined, String(workers.processesPerWorker)].includes(limitsOf(workers).get(acceleratorOf(workers))),
 };
 
 function gpuForEachProcessRule(): string {

@@ -1,10 +1,27 @@
+import type { z } from 'zod';
+
 /** A CEL validation rule of the CRD. `message` is shown to the user if the rule fails. */
 export interface CelRule {
   rule: string;
   message: string;
+  /** Relative to the value that has the rule, such as `.training.steps`. */
   fieldPath?: string;
-  reason?: 'FieldValueInvalid' | 'FieldValueRequired' | 'FieldValueForbidden' | 'FieldValueDuplicate';
 }
 
-/** Schema metadata that attaches CEL rules to a field. */
-export const cel = (...rules: CelRule[]) => ({ 'x-kubernetes-validations': rules });
+export interface Rule<Value> extends CelRule {
+  /** `rule` in TypeScript. Unset for a transition rule, which only an API server can check. */
+  holds?: (value: Value) => boolean;
+  /** What `holds` reads. If that is valid, the rule is checked although other fields are not, to report all problems. */
+  reads?: z.ZodType;
+}
+
+/** Adds rules to a schema, both as refinements and for the CRD. */
+export function withRules<Schema extends z.ZodType>(schema: Schema, ...rules: Rule<z.output<Schema>>[]): Schema {
+  let refined = schema;
+  for (const { holds, reads, message, fieldPath = '' } of rules) {
+    if (holds === undefined) continue;
+    const path = fieldPath.split('.').slice(1);
+    refined = refined.refine(holds, { message, path, when: reads && (({ value }) => reads.safeParse(value).success) });
+  }
+  return refined.meta({ 'x-kubernetes-validations': rules.map(({ holds: _, reads: __, ...rule }) => rule) });
+}

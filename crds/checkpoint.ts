@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import type { CelRule } from './cel-rule.ts';
+import { withRules } from './cel-rule.ts';
 
 /** Mount path of the checkpoint volume in the worker container. */
 export const volumePath = '/volume';
@@ -15,90 +15,83 @@ export const isS3Url = (location: string): boolean => location.startsWith('s3://
 const urlPattern = '^ *[A-Za-z][A-Za-z0-9+.-]*:/';
 const s3Pattern = '^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)';
 
-const pathOrS3 = {
-  rule: `!self.directory.matches('${urlPattern}') || (self.directory.matches('${s3Pattern}') && !(self.directory + '/').contains('/../'))`,
-  message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
-  fieldPath: '.directory',
-} satisfies CelRule;
-
-const directoryOnClaim = {
-  rule: `!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('${volumePath}/')`,
-  message: `with volumeClaimName, directory must be relative or begin with ${volumePath}/, where the claim is mounted`,
-  fieldPath: '.directory',
-} satisfies CelRule;
+const fields = z.object({
+  everySteps: z
+    .int32()
+    .min(1)
+    .default(100)
+    .describe('Steps between checkpoints. A restart repeats at most this many steps.'),
+  everySeconds: z
+    .int32()
+    .min(1)
+    .optional()
+    .describe(
+      'Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.',
+    ),
+  timeoutSeconds: z
+    .int32()
+    .min(1)
+    .max(86_400)
+    .optional()
+    .describe(
+      `Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to ${defaultStorageTimeoutSeconds}.`,
+    ),
+  keep: z.int32().min(1).max(1000).default(2).describe('Number of checkpoints to keep; older ones are deleted.'),
+  directory: z
+    .string()
+    .min(1)
+    .max(4096)
+    .default('checkpoints')
+    .describe(
+      `Directory for checkpoints and the trained model: a path or s3://BUCKET/PREFIX. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against ${volumePath} in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.`,
+    ),
+  volumeClaimName: z
+    .string()
+    .max(253)
+    .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
+    .optional()
+    .describe(
+      `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.`,
+    ),
+  ttlSecondsAfterDeleted: z
+    .int32()
+    .min(0)
+    .optional()
+    .describe(
+      'Time to keep checkpoints after the job is deleted. Other jobs with the same namespace and directory do the cleanup when they start: the TTL begins when one of them notices the deletion, and the first job to start after it expires deletes the checkpoints. If unset, checkpoints are kept indefinitely.',
+    ),
+  resumeFrom: z
+    .string()
+    .max(4096)
+    .regex(/^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$/)
+    .optional()
+    .describe(
+      'An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint.',
+    ),
+  acceptChangedProgram: z
+    .boolean()
+    .optional()
+    .describe(
+      'Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.',
+    ),
+});
 
 /** `spec.checkpoint` of a TrainingJob. */
-export const checkpoint = z
-  .object({
-    everySteps: z
-      .int32()
-      .min(1)
-      .default(100)
-      .describe('Steps between checkpoints. A restart repeats at most this many steps.'),
-    everySeconds: z
-      .int32()
-      .min(1)
-      .optional()
-      .describe(
-        'Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.',
-      ),
-    timeoutSeconds: z
-      .int32()
-      .min(1)
-      .max(86_400)
-      .optional()
-      .describe(
-        `Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to ${defaultStorageTimeoutSeconds}.`,
-      ),
-    keep: z.int32().min(1).max(1000).default(2).describe('Number of checkpoints to keep; older ones are deleted.'),
-    directory: z
-      .string()
-      .min(1)
-      .max(4096)
-      .default('checkpoints')
-      .describe(
-        `Directory for checkpoints and the trained model: a path or s3://BUCKET/PREFIX. Jobs can share it, because each job writes to its own subdirectory. A relative path is resolved against ${volumePath} in the container of rank 0, or, on a local cluster, against a directory shared by all jobs.`,
-      ),
-    volumeClaimName: z
-      .string()
-      .max(253)
-      .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
-      .optional()
-      .describe(
-        `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.`,
-      ),
-    ttlSecondsAfterDeleted: z
-      .int32()
-      .min(0)
-      .optional()
-      .describe(
-        'Time to keep checkpoints after the job is deleted. Other jobs with the same namespace and directory do the cleanup when they start: the TTL begins when one of them notices the deletion, and the first job to start after it expires deletes the checkpoints. If unset, checkpoints are kept indefinitely.',
-      ),
-    resumeFrom: z
-      .string()
-      .max(4096)
-      .regex(/^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$/)
-      .optional()
-      .describe(
-        'An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint.',
-      ),
-    acceptChangedProgram: z
-      .boolean()
-      .optional()
-      .describe(
-        'Resume from a checkpoint even if training.program.module or one of its imports has changed since it was saved. Otherwise the job fails and lists the changed files.',
-      ),
-  })
-  .refine(
-    ({ volumeClaimName, directory }) =>
+export const checkpoint = withRules(
+  fields,
+  {
+    rule: `!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('${volumePath}/')`,
+    message: `with volumeClaimName, directory must be relative or begin with ${volumePath}/, where the claim is mounted`,
+    fieldPath: '.directory',
+    holds: ({ volumeClaimName, directory }) =>
       volumeClaimName === undefined || !directory.startsWith('/') || `${directory}/`.startsWith(`${volumePath}/`),
-    { message: directoryOnClaim.message, path: ['directory'] },
-  )
-  .refine(
-    ({ directory }) =>
+  },
+  {
+    rule: `!self.directory.matches('${urlPattern}') || (self.directory.matches('${s3Pattern}') && !(self.directory + '/').contains('/../'))`,
+    message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
+    fieldPath: '.directory',
+    holds: ({ directory }) =>
       !new RegExp(urlPattern).test(directory) ||
       (new RegExp(s3Pattern).test(directory) && !`${directory}/`.includes('/../')),
-    { message: pathOrS3.message, path: ['directory'] },
-  )
-  .meta({ 'x-kubernetes-validations': [directoryOnClaim, pathOrS3] })
-  .describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');
+  },
+).describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

@@ -1,54 +1,47 @@
 import { z } from 'zod';
-import { type CelRule, cel } from './cel-rule.ts';
+import { withRules } from './cel-rule.ts';
 
 const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
-/** The API server estimates the cost of {@link consistent} from the fourth power of this bound. */
+/** The API server estimates the cost of the CEL rule of {@link rules} from the fourth power of this bound. */
 const maxItems = 16;
 const names = z.array(z.string().min(1).max(316)).min(1).max(maxItems);
 
-const oneMatcher: CelRule = {
+const ruleFields = z.object({
+  action: z
+    .enum(['FailJob', 'Restart', 'RestartAndIgnoreMaxRestarts'])
+    .meta({ maxLength: 32 })
+    .describe('Restart counts toward maxRestarts; RestartAndIgnoreMaxRestarts does not.'),
+  onExitCodes: z
+    .array(z.int32().min(1).max(255))
+    .min(1)
+    .max(maxItems)
+    .optional()
+    .describe('Exit codes of the failed container.'),
+  onReasons: names
+    .optional()
+    .describe('Reasons in status.failures, such as OOMKilled, or capitalized classes, such as NonFinite.'),
+  onPodConditions: names.optional().describe('Types of true conditions of the failed pod, such as DisruptionTarget.'),
+});
+
+const rule = withRules(ruleFields, {
   rule: `${matchers.map((name) => `(has(self.${name}) ? 1 : 0)`).join(' + ')} == 1`,
   message: 'set exactly one of onExitCodes, onReasons and onPodConditions',
-};
-
-const rule = z
-  .object({
-    action: z
-      .enum(['FailJob', 'Restart', 'RestartAndIgnoreMaxRestarts'])
-      .meta({ maxLength: 32 })
-      .describe('Restart counts toward maxRestarts; RestartAndIgnoreMaxRestarts does not.'),
-    onExitCodes: z
-      .array(z.int32().min(1).max(255))
-      .min(1)
-      .max(maxItems)
-      .optional()
-      .describe('Exit codes of the failed container.'),
-    onReasons: names
-      .optional()
-      .describe('Reasons in status.failures, such as OOMKilled, or capitalized classes, such as NonFinite.'),
-    onPodConditions: names.optional().describe('Types of true conditions of the failed pod, such as DisruptionTarget.'),
-  })
-  .refine((r) => matchers.filter((name) => r[name] !== undefined).length === 1, oneMatcher.message)
-  .meta(cel(oneMatcher));
+  holds: (r) => matchers.filter((name) => r[name] !== undefined).length === 1,
+});
 
 export type FailureRule = z.output<typeof rule>;
 
 const overlaps = matchers.map((name) => `(has(a.${name}) && has(b.${name}) && a.${name}.exists(v, v in b.${name}))`);
-const consistent: CelRule = {
-  rule: `self.all(a, self.all(b, a.action == b.action || !(${overlaps.join(' || ')})))`,
-  message: 'rules with different actions list the same exit code, reason or pod condition; remove it from one of them',
-};
 
 function contradict(a: FailureRule, b: FailureRule): boolean {
   return a.action !== b.action && matchers.some((name) => a[name]?.some((v) => b[name]?.some((w) => v === w)));
 }
 
-const rules = z
-  .array(rule)
-  .max(maxItems)
-  .refine((all) => !all.some((a) => all.some((b) => contradict(a, b))), consistent.message)
-  .meta(cel(consistent))
-  .describe('The first rule that matches the root cause of a failed attempt overrides its default handling.');
+const rules = withRules(z.array(rule).max(maxItems), {
+  rule: `self.all(a, self.all(b, a.action == b.action || !(${overlaps.join(' || ')})))`,
+  message: 'rules with different actions list the same exit code, reason or pod condition; remove it from one of them',
+  holds: (all) => !all.some((a) => all.some((b) => contradict(a, b))),
+}).describe('The first rule that matches the root cause of a failed attempt overrides its default handling.');
 
 const backoff = z
   .object({

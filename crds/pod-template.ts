@@ -1,4 +1,5 @@
 import { nearest } from './nearest.ts';
+import { isObject } from './object-meta.ts';
 import { parseQuantity } from './quantity.ts';
 
 /** Name of the worker container if the template defines none. */
@@ -12,9 +13,7 @@ export interface PodProblem {
 
 type Fields = Readonly<Record<string, unknown>>;
 
-const isFields = (value: unknown): value is Fields =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
-const fieldsOf = (value: unknown): Fields => (isFields(value) ? value : {});
+const fieldsOf = (value: unknown): Fields => (isObject(value) ? value : {});
 const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
 
 /**
@@ -100,7 +99,7 @@ function variableProblems(env: unknown, field: string): PodProblem[] {
     if (typeof name === 'string' && !/^[ -<>-~]+$/.test(name)) {
       return [invalid(`${field}[${index}].name`, name, "must consist of printable ASCII characters other than '='")];
     }
-    if (!isFields(valueFrom)) return [];
+    if (!isObject(valueFrom)) return [];
     const path = `${field}[${index}].valueFrom`;
     if ((value ?? '') !== '') return [invalid(path, '', 'may not be specified when `value` is not empty')];
     const sources = Object.entries(valueFrom).filter(([, source]) => (source ?? undefined) !== undefined);

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { type CelRule, cel } from './cel-rule.ts';
+import { withRules } from './cel-rule.ts';
 
 /**
  * The program's ConfigMap is mounted at `path`. Workers read that path from the environment variable named by
@@ -7,39 +7,17 @@ import { type CelRule, cel } from './cel-rule.ts';
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 
-const oneProgram: CelRule = {
-  rule: 'has(self.builtin) != has(self.module)',
-  message: 'set exactly one of builtin and module',
-};
+const itemFields = z.object({
+  key: z.string().min(1).max(253).describe('Key of the ConfigMap.'),
+  path: z.string().min(1).max(1024).describe('File path relative to the mount point. May contain directories.'),
+});
 
-const moduleInside: CelRule = {
-  rule: "!has(self.configMap) || !has(self.module) || !self.module.startsWith('/')",
-  message: 'with configMap, module must be a relative path in the ConfigMap, such as train.ts',
-  fieldPath: '.module',
-};
-
-const moduleOfConfigMap: CelRule = {
-  rule: '!has(self.configMap) || !has(self.builtin)',
-  message: 'a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin',
-  fieldPath: '.configMap',
-};
-
-const pathInside: CelRule = {
+const item = withRules(itemFields, {
   rule: "!self.path.startsWith('/') && !self.path.startsWith('..') && !self.path.contains('/../') && !self.path.endsWith('/..')",
   message: "must be a relative path and must not contain '..'",
   fieldPath: '.path',
-};
-
-const item = z
-  .object({
-    key: z.string().min(1).max(253).describe('Key of the ConfigMap.'),
-    path: z.string().min(1).max(1024).describe('File path relative to the mount point. May contain directories.'),
-  })
-  .refine(({ path }) => !path.startsWith('/') && !path.startsWith('..') && !`${path}/`.includes('/../'), {
-    message: pathInside.message,
-    path: ['path'],
-  })
-  .meta(cel(pathInside));
+  holds: ({ path }) => !path.startsWith('/') && !path.startsWith('..') && !`${path}/`.includes('/../'),
+});
 
 const configMap = z
   .object({
@@ -54,44 +32,53 @@ const configMap = z
     'ConfigMap that contains the program. If set, module is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.',
   );
 
+const fields = z.object({
+  builtin: z
+    .enum([
+      'mnist',
+      'alexnet',
+      'vgg16',
+      'resnet50',
+      'gpt2',
+      'vit',
+      'causal-lm',
+      'dpo',
+      'text-classification',
+      'image-classification',
+    ])
+    .optional()
+    .describe('Name of a built-in program.'),
+  module: z
+    .string()
+    .min(1)
+    .max(4096)
+    .optional()
+    .describe(
+      "Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).",
+    ),
+  configMap: configMap.optional(),
+});
+
 /** `spec.training.program` of a TrainingJob. */
-export const program = z
-  .object({
-    builtin: z
-      .enum([
-        'mnist',
-        'alexnet',
-        'vgg16',
-        'resnet50',
-        'gpt2',
-        'vit',
-        'causal-lm',
-        'dpo',
-        'text-classification',
-        'image-classification',
-      ])
-      .optional()
-      .describe('Name of a built-in program.'),
-    module: z
-      .string()
-      .min(1)
-      .max(4096)
-      .optional()
-      .describe(
-        "Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).",
-      ),
-    configMap: configMap.optional(),
-  })
-  .refine((p) => (p.builtin !== undefined) !== (p.module !== undefined), { message: oneProgram.message })
-  .refine((p) => p.configMap === undefined || p.module?.startsWith('/') !== true, {
-    message: moduleInside.message,
-    path: ['module'],
-  })
-  .refine((p) => p.configMap === undefined || p.builtin === undefined, {
-    message: moduleOfConfigMap.message,
-    path: ['configMap'],
-  })
-  .meta(cel(oneProgram, moduleInside, moduleOfConfigMap))
-  .describe('The training program: either builtin or module.');
+export const program = withRules(
+  fields,
+  {
+    rule: 'has(self.builtin) != has(self.module)',
+    message: 'set exactly one of builtin and module',
+    holds: (p) => (p.builtin !== undefined) !== (p.module !== undefined),
+  },
+  {
+    rule: "!has(self.configMap) || !has(self.module) || !self.module.startsWith('/')",
+    message: 'with configMap, module must be a relative path in the ConfigMap, such as train.ts',
+    fieldPath: '.module',
+    holds: (p) => p.configMap === undefined || p.module?.startsWith('/') !== true,
+  },
+  {
+    rule: '!has(self.configMap) || !has(self.builtin)',
+    message: 'a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin',
+    fieldPath: '.configMap',
+    holds: (p) => p.configMap === undefined || p.builtin === undefined,
+  },
+).describe('The training program: either builtin or module.');
 
 export type ProgramSpec = z.output<typeof program>;

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { deviceOf, requestsGpu } from './accelerator.ts';
-import { type CelRule, cel } from './cel-rule.ts';
+import { type CelRule, withRules } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
@@ -15,7 +15,7 @@ import { recovery } from './recovery.ts';
 import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
 import type { WarningType } from './warnings.ts';
 import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
-import { batchSizeDivisible, worldSizeOf } from './world-size.ts';
+import { worldSizeOf } from './world-size.ts';
 
 /** API group, version and names of the custom resource. */
 export const resource = {
@@ -31,66 +31,56 @@ export const resource = {
 
 export const apiVersion = `${resource.group}/${resource.version}`;
 
-const stepsOrEpochs: CelRule = {
+const trainingFields = z.object({
+  program,
+  parameters: z
+    .looseObject({})
+    .default({})
+    .describe("Program parameters. The program's schema validates them when a worker starts."),
+  globalBatchSize: z
+    .int32()
+    .min(1)
+    .max(1_048_576)
+    .describe(
+      'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
+    ),
+  steps: z.int32().min(1).optional().describe('Number of training steps. Exactly one of steps and epochs must be set.'),
+  epochs: z
+    .int32()
+    .min(1)
+    .optional()
+    .describe(
+      'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
+    ),
+  seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
+  precision: z
+    .enum(['Float32', 'TF32', 'BFloat16'])
+    .default('Float32')
+    .describe(
+      'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
+    ),
+  maxSkippedSteps: z
+    .int32()
+    .min(0)
+    .optional()
+    .describe(
+      "Number of optimizer steps that all ranks may skip because a loss or gradient is NaN or infinite, like PyTorch's GradScaler. The count includes the steps skipped before a restart or checkpoint.resumeFrom. Defaults to 0: the first such step fails the job. If positive, updates wait for all gradients, so the all-reduce no longer overlaps with the next forward pass.",
+    ),
+  deterministic: z
+    .boolean()
+    .optional()
+    .describe(
+      'Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.',
+    ),
+});
+
+const training = withRules(trainingFields, {
   rule: 'has(self.steps) != has(self.epochs)',
   message: 'set exactly one of steps and epochs',
   fieldPath: '.steps',
-};
-
-const training = z
-  .object({
-    program,
-    parameters: z
-      .looseObject({})
-      .default({})
-      .describe("Program parameters. The program's schema validates them when a worker starts."),
-    globalBatchSize: z
-      .int32()
-      .min(1)
-      .max(1_048_576)
-      .describe(
-        'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
-      ),
-    steps: z
-      .int32()
-      .min(1)
-      .optional()
-      .describe('Number of training steps. Exactly one of steps and epochs must be set.'),
-    epochs: z
-      .int32()
-      .min(1)
-      .optional()
-      .describe(
-        'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
-      ),
-    seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
-    precision: z
-      .enum(['Float32', 'TF32', 'BFloat16'])
-      .default('Float32')
-      .describe(
-        'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
-      ),
-    maxSkippedSteps: z
-      .int32()
-      .min(0)
-      .optional()
-      .describe(
-        "Number of optimizer steps that all ranks may skip because a loss or gradient is NaN or infinite, like PyTorch's GradScaler. The count includes the steps skipped before a restart or checkpoint.resumeFrom. Defaults to 0: the first such step fails the job. If positive, updates wait for all gradients, so the all-reduce no longer overlaps with the next forward pass.",
-      ),
-    deterministic: z
-      .boolean()
-      .optional()
-      .describe(
-        'Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.',
-      ),
-  })
-  .refine((t) => (t.steps === undefined) !== (t.epochs === undefined), {
-    message: stepsOrEpochs.message,
-    path: ['steps'],
-    when: ({ value }) => z.looseObject({}).safeParse(value).success,
-  })
-  .meta(cel(stepsOrEpochs))
-  .describe('The training program and its hyperparameters.');
+  holds: (t) => (t.steps === undefined) !== (t.epochs === undefined),
+  reads: z.looseObject({}),
+}).describe('The training program and its hyperparameters.');
 
 const cleanup = z
   .object({
@@ -102,33 +92,7 @@ const cleanup = z
   })
   .describe('Cleanup policy for finished jobs.');
 
-const divisibleParts = z.looseObject({
-  workers: z.looseObject({ replicas: workers.shape.replicas, processesPerWorker: workers.shape.processesPerWorker }),
-  training: z.looseObject({ globalBatchSize: training.shape.globalBatchSize }),
-});
-
-const tf32NeedsGpu: CelRule = {
-  rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu('self.workers')}`,
-  message:
-    'TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
-  fieldPath: '.training.precision',
-};
-
-const transportOfGpus: CelRule = {
-  rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
-  message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
-  fieldPath: '.communication.transport',
-};
-
-const transportParts = z.looseObject({
-  workers: z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template }),
-  communication: z.looseObject({ transport }),
-});
-
-const precisionParts = z.looseObject({
-  workers: z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template }),
-  training: z.looseObject({ precision: training.shape.precision }),
-});
+const deviceFields = z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template });
 
 const whileSuspended = (path: string): CelRule => ({
   rule: `self.suspend || oldSelf.suspend || self.${path} == oldSelf.${path}`,
@@ -136,78 +100,82 @@ const whileSuspended = (path: string): CelRule => ({
   fieldPath: `.${path}`,
 });
 
-/** Fields that can change only while the job is suspended. */
-const suspendedOnly = ['workers', 'training', 'communication.port'] as const;
-
-export const trainingJobSpec = z
-  .object({
-    suspend: z
-      .boolean()
-      .default(false)
-      .describe(
-        "If true, the job's pods are deleted. When set back to false, the job resumes from its latest checkpoint.",
-      ),
-    workers,
-    training,
-    communication,
-    memory: memory.default({ recycling: true, sharding: 'Auto' }),
-    checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
-    failurePolicy,
-    activeDeadlineSeconds: z
-      .int32()
-      .min(1)
-      .optional()
-      .describe(
-        'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.',
-      ),
-    managedBy,
-    scheduling,
-    limits: z
-      .object({
-        startupSeconds: z
-          .int32()
-          .min(1)
-          .max(86_400)
-          .default(900)
-          .describe(
-            'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
-          ),
-      })
-      .default({ startupSeconds: 900 })
-      .describe('Timeouts.'),
-    cleanup: cleanup.default({ pods: 'Running' }),
-  })
-  .refine((s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0, {
-    message: batchSizeDivisible.message,
-    path: ['training', 'globalBatchSize'],
-    // Run this check even if another field is invalid, so that all problems are reported at once.
-    when: ({ value }) => divisibleParts.safeParse(value).success,
-  })
-  .refine((s) => s.training.precision !== 'TF32' || deviceOf(s.workers) === 'gpu', {
-    message: tf32NeedsGpu.message,
-    path: ['training', 'precision'],
-    when: ({ value }) => precisionParts.safeParse(value).success,
-  })
-  .refine((s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu', {
-    message: transportOfGpus.message,
-    path: ['communication', 'transport'],
-    when: ({ value }) => transportParts.safeParse(value).success,
-  })
-  .refine((s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template), {
-    message: oneCheckpointVolume.message,
-    path: ['checkpoint', 'volumeClaimName'],
-  })
-  .meta(
-    cel(
-      oneCheckpointVolume,
-      batchSizeDivisible,
-      tf32NeedsGpu,
-      transportOfGpus,
-      ...suspendedOnly.map(whileSuspended),
-      schedulingWhileSuspended,
-      managedByImmutable,
+const specFields = z.object({
+  suspend: z
+    .boolean()
+    .default(false)
+    .describe(
+      "If true, the job's pods are deleted. When set back to false, the job resumes from its latest checkpoint.",
     ),
-  );
+  workers,
+  training,
+  communication,
+  memory: memory.default({ recycling: true, sharding: 'Auto' }),
+  checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
+  failurePolicy,
+  activeDeadlineSeconds: z
+    .int32()
+    .min(1)
+    .optional()
+    .describe(
+      'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.',
+    ),
+  managedBy,
+  scheduling,
+  limits: z
+    .object({
+      startupSeconds: z
+        .int32()
+        .min(1)
+        .max(86_400)
+        .default(900)
+        .describe(
+          'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
+        ),
+    })
+    .default({ startupSeconds: 900 })
+    .describe('Timeouts.'),
+  cleanup: cleanup.default({ pods: 'Running' }),
+});
+
+export const trainingJobSpec = withRules(
+  specFields,
+  {
+    ...oneCheckpointVolume,
+    holds: (s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template),
+  },
+  {
+    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0',
+    message: 'training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker',
+    fieldPath: '.training.globalBatchSize',
+    holds: (s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0,
+    reads: z.looseObject({
+      workers: z.looseObject({
+        replicas: workers.shape.replicas,
+        processesPerWorker: workers.shape.processesPerWorker,
+      }),
+      training: z.looseObject({ globalBatchSize: training.shape.globalBatchSize }),
+    }),
+  },
+  {
+    rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu('self.workers')}`,
+    message:
+      'TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
+    fieldPath: '.training.precision',
+    holds: (s) => s.training.precision !== 'TF32' || deviceOf(s.workers) === 'gpu',
+    reads: z.looseObject({ workers: deviceFields, training: z.looseObject({ precision: training.shape.precision }) }),
+  },
+  {
+    rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+    message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
+    fieldPath: '.communication.transport',
+    holds: (s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu',
+    reads: z.looseObject({ workers: deviceFields, communication: z.looseObject({ transport }) }),
+  },
+  ...['workers', 'training', 'communication.port'].map(whileSuspended),
+  schedulingWhileSuspended,
+  managedByImmutable,
+);
 
 const time = z.iso.datetime();
 const decimal = z.string().max(32).describe('A decimal number encoded as a string.');

@@ -1,5 +1,6 @@
 import type { z } from 'zod';
 import description from '../package.json' with { type: 'json' };
+import { isObject } from './object-meta.ts';
 
 /** The running Hayate version. `npm version` changes it, and regenerates the files that repeat it. */
 export const version: string = description.version;
@@ -30,12 +31,8 @@ export function withoutUnknownFields(schema: z.ZodType, document: unknown): unkn
 
 /** Paths of the fields that parsing dropped: present in `document` but not in the result `read`. */
 export function droppedFields(document: unknown, read: unknown, path = ''): string[] {
-  if (!isRecord(document) || !isRecord(read)) return [];
+  if (!isObject(document) || !isObject(read)) return [];
   return Object.entries(document).flatMap(([name, value]) =>
     Object.hasOwn(read, name) ? droppedFields(value, read[name], `${path}${name}.`) : [`${path}${name}`],
   );
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

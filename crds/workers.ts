@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { gpuForEachProcess, hasGpuForEachProcess, hasIdleGpus, limits, noIdleGpus } from './accelerator.ts';
-import { type CelRule, cel } from './cel-rule.ts';
+import { gpuForEachProcess, limits, noIdleGpus } from './accelerator.ts';
+import { type CelRule, type Rule, withRules } from './cel-rule.ts';
 import { volumeName, volumePath } from './checkpoint.ts';
 
 const environmentVariable = z.looseObject({
@@ -59,11 +59,6 @@ const podTemplate = z.looseObject({
     .optional(),
 });
 
-const reservedEnvironment = {
-  rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))",
-  message: 'environment variables that start with HAYATE_ are reserved for the operator',
-} satisfies CelRule;
-
 type Template = z.output<typeof podTemplate>;
 
 const ownLabels = [
@@ -74,10 +69,11 @@ const ownPorts = ['control', 'metrics'];
 const noWorker = '!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0';
 const celList = (items: string[]) => `[${items.map((item) => `'${item}'`).join(', ')}]`;
 
-/** Rejects the settings that the operator would otherwise have to replace. `holds` is the rule in TypeScript. */
-const templateRules: (CelRule & { holds: (template: Template) => boolean })[] = [
+/** Rejects the settings that the operator would otherwise have to replace. */
+const templateRules: Rule<Template>[] = [
   {
-    ...reservedEnvironment,
+    rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))",
+    message: 'environment variables that start with HAYATE_ are reserved for the operator',
     holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => name.startsWith('HAYATE_'))),
   },
   {
@@ -124,45 +120,32 @@ export function hasCheckpointVolume({ spec }: Template): boolean {
   return isMounted || (spec?.volumes ?? []).some(({ name }) => name === volumeName);
 }
 
-const extendedResource = {
+const fields = z.object({
+  replicas: z.int32().min(1).max(1024).describe('Number of worker pods.'),
+  processesPerWorker: z
+    .int32()
+    .min(1)
+    .max(64)
+    .default(1)
+    .describe(
+      'Number of processes per worker pod, like --nproc-per-node of torchrun. Each process is one rank and uses one GPU. Set it to the number of GPUs per node to use entire nodes. The all-reduce is faster within a pod than across pods.',
+    ),
+  resourceName: z
+    .string()
+    .max(253)
+    .default('')
+    .describe(
+      'Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it. Workers with neither that limit nor resources.claims run on the CPU.',
+    ),
+  template: withRules(podTemplate, ...templateRules)
+    .default({})
+    .describe('PodTemplateSpec of a worker; the first container is the worker.'),
+});
+
+/** `spec.workers` of a TrainingJob. */
+export const workers = withRules(fields, noIdleGpus, gpuForEachProcess, {
   rule: "self.resourceName == '' || self.resourceName.contains('/')",
   message: 'must be a fully qualified resource name, such as nvidia.com/gpu',
   fieldPath: '.resourceName',
-} satisfies CelRule;
-
-/** `spec.workers` of a TrainingJob. */
-export const workers = z
-  .object({
-    replicas: z.int32().min(1).max(1024).describe('Number of worker pods.'),
-    processesPerWorker: z
-      .int32()
-      .min(1)
-      .max(64)
-      .default(1)
-      .describe(
-        'Number of processes per worker pod, like --nproc-per-node of torchrun. Each process is one rank and uses one GPU. Set it to the number of GPUs per node to use entire nodes. The all-reduce is faster within a pod than across pods.',
-      ),
-    resourceName: z
-      .string()
-      .max(253)
-      .default('')
-      .describe(
-        'Extended resource to allocate once per process, for example nvidia.com/gpu. If set, workers run on GPUs and fail if none is available. If empty, nvidia.com/gpu is used if the limits of the first container request it. Workers with neither that limit nor resources.claims run on the CPU.',
-      ),
-    template: podTemplate
-      .superRefine((template, context) => {
-        for (const { holds, message } of templateRules)
-          if (!holds(template)) context.addIssue({ code: 'custom', message });
-      })
-      .default({})
-      .meta(cel(...templateRules.map(({ rule, message }) => ({ rule, message }))))
-      .describe('PodTemplateSpec of a worker; the first container is the worker.'),
-  })
-  .refine((w) => !hasIdleGpus(w), { message: noIdleGpus.message, path: ['resourceName'] })
-  .refine((w) => hasGpuForEachProcess(w), { message: gpuForEachProcess.message, path: ['processesPerWorker'] })
-  .refine((w) => w.resourceName === '' || w.resourceName.includes('/'), {
-    message: extendedResource.message,
-    path: ['resourceName'],
-  })
-  .meta(cel(noIdleGpus, gpuForEachProcess, extendedResource))
-  .describe('The group of worker pods.');
+  holds: (w) => w.resourceName === '' || w.resourceName.includes('/'),
+}).describe('The group of worker pods.');

@@ -8,6 +8,7 @@ import { podSpecProblems } from '@hayate/crds/pod-template.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { apiVersion, resource, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { pino } from 'pino';
+import type { ControllerSettings } from './job-controller.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 
 export const usage = `hayate-operator: runs TrainingJobs.
@@ -31,14 +32,8 @@ export interface LeaseFlags {
   identity: string;
 }
 
-export interface Flags {
+export interface Flags extends ControllerSettings {
   kubeconfigFile: string | undefined;
-  workerImage: string;
-  gpuWorkerImage: string | undefined;
-  namespace: string | undefined;
-  serviceAccount: string | undefined;
-  gangScheduler: GangSchedulerName;
-  jobDefaults?: JobDefaults;
   lease: LeaseFlags | undefined;
   metricsPort: number;
   metricsHost: string;

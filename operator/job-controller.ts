@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
@@ -25,6 +24,7 @@ import type { OperatorMetrics } from './metrics.ts';
 import { describeApiError } from './preflight.ts';
 import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
+import type { PlanSettings } from './trainingjob/decision.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
@@ -34,16 +34,16 @@ import type { StoredJob } from './trainingjob/observe.ts';
 import { wakeHolders, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
-export interface ControllerOptions {
+/** The operator's configuration. */
+export interface ControllerSettings extends Omit<PlanSettings, 'gangs' | 'kueue' | 'namespaceJobs'> {
+  /** Namespace to watch. Defaults to all namespaces. */
+  namespace?: string | undefined;
+  /** If omitted, as on a local cluster, Kueue is not used either. */
+  gangScheduler?: GangSchedulerName | undefined;
+}
+
+export interface ControllerOptions extends ControllerSettings {
   client: KubeClient;
-  /** Namespace to watch. Undefined means all namespaces. */
-  namespace: string | undefined;
-  workerImage: string;
-  gpuWorkerImage: string | undefined;
-  hasSharedVolume: boolean | undefined;
-  serviceAccount: string | undefined;
-  gangScheduler: GangSchedulerName | undefined;
-  jobDefaults: JobDefaults | undefined;
   clock: Clock;
   random: () => number;
   log: Log;
@@ -69,7 +69,7 @@ const foreignRequeueMs = 15_000;
 
 /** Watches TrainingJobs and their pods, services and network policies, and reconciles a job on every change. */
 export function jobController(options: ControllerOptions): Controller {
-  const { client, clock, random, log, metrics, workerImage, gpuWorkerImage, hasSharedVolume } = options;
+  const { client, clock, random, log, metrics } = options;
   const name = 'trainingjob';
   const jobs = new Reflector<StoredJob>({ ...reflectorOptions(options, jobResource), indexOf: shortageIndex });
   const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
@@ -108,16 +108,7 @@ export function jobController(options: ControllerOptions): Controller {
         onError: (error) => log.warn({ err: error }, 'an event could not be written'),
       }),
       clock,
-      settings: {
-        gangs,
-        kueue,
-        workerImage,
-        gpuWorkerImage,
-        hasSharedVolume,
-        serviceAccount: options.serviceAccount,
-        jobDefaults: options.jobDefaults,
-        namespaceJobs: (job) => namespaceJobsOf(job, jobs.store, clusterUid),
-      },
+      settings: { ...options, gangs, kueue, namespaceJobs: (job) => namespaceJobsOf(job, jobs.store, clusterUid) },
       onTransition: (key, { type, reason, message }) =>
         type === 'Warning' ? warnOnce(key, reason, message) : log.info({ job: key, reason }, message),
     }),

@@ -1,33 +1,18 @@
 import { readFileSync } from 'node:fs';
-import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { pino } from 'pino';
 import { type LeaseFlags, readFlags, usage } from './flags.ts';
 import { serveHealth } from './health.ts';
-import { jobController } from './job-controller.ts';
+import { type ControllerSettings, jobController } from './job-controller.ts';
 import { KubeClient } from './kube/client.ts';
 import { type Clock, systemClock } from './kube/clock.ts';
 import { type RateLimit, RateLimiter } from './kube/rate-limiter.ts';
 import { Leadership } from './leadership.ts';
 import { OperatorMetrics } from './metrics.ts';
 import { type Log, Problems } from './problems.ts';
-import type { GangSchedulerName } from './trainingjob/gang/pod-groups.ts';
 
-export interface OperatorOptions {
+export interface OperatorOptions extends ControllerSettings {
   /** Kubeconfig contents. Defaults to the pod's service account. */
   kubeconfig?: string | undefined;
-  /** Default worker image. */
-  workerImage: string;
-  /** Default image for GPU workers. Falls back to `workerImage`. */
-  gpuWorkerImage?: string | undefined;
-  /** Namespace to watch. Defaults to all namespaces. */
-  namespace?: string | undefined;
-  /** True on a local cluster, whose kubelet gives all workers a shared persistent directory. */
-  hasSharedVolume?: boolean;
-  /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
-  serviceAccount?: string | undefined;
-  /** If omitted, as on a local cluster, Kueue is not used either. */
-  gangScheduler?: GangSchedulerName | undefined;
-  jobDefaults?: JobDefaults;
   /** Lease for leader election. Omit it only if there is a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
@@ -52,7 +37,7 @@ const rateLimit: RateLimit = { requestsPerSecond: 200, burst: 200 };
  * reconciles. Pods keep running without an operator, and the next one recovers all state from the API server.
  */
 export async function startOperator(options: OperatorOptions): Promise<{ close(): Promise<void> }> {
-  const { kubeconfig, workerImage, gpuWorkerImage, namespace, hasSharedVolume, lease, metricsPort, log } = options;
+  const { kubeconfig, namespace, lease, metricsPort, log } = options;
   const { metricsHost = '127.0.0.1', clock = systemClock, signal = new AbortController().signal } = options;
   const random = () => Math.random();
   const metrics = new OperatorMetrics();
@@ -68,10 +53,7 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const rateLimiter = new RateLimiter(rateLimit, clock);
   const client = new KubeClient({ ...requests, rateLimiter, mayWriteForMs: () => leadership.mayWriteForMs() });
   const isForeign = (name: string) => leadership.isForeign(name);
-  const images = { workerImage, gpuWorkerImage };
-  const { serviceAccount, gangScheduler, jobDefaults } = options;
-  const scope = { client, namespace, isForeign, hasSharedVolume, serviceAccount, gangScheduler, jobDefaults };
-  const controller = jobController({ ...scope, ...images, clock, random, log, metrics, problems });
+  const controller = jobController({ ...options, client, isForeign, clock, random, metrics, problems });
   metrics.watchLeadership(() => leadership.state === 'leader');
   const readinessProblems = () => {
     if (problems.messages.length > 0 || leadership.state === 'standby') return problems.messages;

@@ -1,14 +1,6 @@
-/** A validation rule in CEL (x-kubernetes-validations) of a structural schema. */
-export interface SchemaRule {
-  rule: string;
-  message?: string;
-  messageExpression?: string;
-  fieldPath?: string;
-  reason?: string;
-  optionalOldSelf?: boolean;
-}
+import type { CelRule } from '../cel-rule.ts';
 
-/** A structural OpenAPI schema of a CRD. Source: apiextensions.k8s.io/v1 JSONSchemaProps. */
+/** The keywords of a structural OpenAPI schema that Hayate's CRD may use. Source: apiextensions' JSONSchemaProps. */
 export interface StructuralSchema {
   type?: 'object' | 'array' | 'string' | 'integer' | 'number' | 'boolean';
   description?: string;
@@ -22,28 +14,18 @@ export interface StructuralSchema {
   items?: StructuralSchema;
   minimum?: number;
   maximum?: number;
-  exclusiveMinimum?: boolean;
-  exclusiveMaximum?: boolean;
-  multipleOf?: number;
   minLength?: number;
   maxLength?: number;
   pattern?: string;
   minItems?: number;
   maxItems?: number;
-  uniqueItems?: boolean;
-  minProperties?: number;
-  maxProperties?: number;
-  allOf?: StructuralSchema[];
-  anyOf?: StructuralSchema[];
-  oneOf?: StructuralSchema[];
-  not?: StructuralSchema;
+  /** Only for `x-kubernetes-int-or-string`. */
+  anyOf?: Pick<StructuralSchema, 'type'>[];
   'x-kubernetes-preserve-unknown-fields'?: boolean;
   'x-kubernetes-int-or-string'?: boolean;
-  'x-kubernetes-embedded-resource'?: boolean;
-  'x-kubernetes-list-type'?: 'atomic' | 'set' | 'map';
+  'x-kubernetes-list-type'?: 'map';
   'x-kubernetes-list-map-keys'?: string[];
-  'x-kubernetes-map-type'?: 'atomic' | 'granular';
-  'x-kubernetes-validations'?: SchemaRule[];
+  'x-kubernetes-validations'?: CelRule[];
 }
 
 /** A `kubectl get` column. Columns with a `priority` above 0 are shown only with `-o wide`. */
@@ -71,7 +53,6 @@ export interface CrdVersion {
   schema: { openAPIV3Schema: StructuralSchema };
   subresources?: { status?: Record<string, never>; scale?: ScalePaths };
   additionalPrinterColumns?: PrinterColumn[];
-  selectableFields?: { jsonPath: string }[];
 }
 
 /** The subset of apiextensions.k8s.io/v1 CustomResourceDefinition that Hayate generates and serves. */

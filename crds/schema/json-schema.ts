@@ -20,11 +20,9 @@ export function manifestSchema(): object {
 
 /** Rejects unknown fields, like kubectl's strict validation. */
 function fromStructural(schema: StructuralSchema): object {
-  const { properties, items, additionalProperties, exclusiveMinimum, exclusiveMaximum, format: _, ...rest } = schema;
+  const { properties, items, additionalProperties, format: _, ...rest } = schema;
   return {
     ...Object.fromEntries(Object.entries(rest).filter(([key]) => !key.startsWith('x-kubernetes-'))),
-    ...(exclusiveMinimum && { exclusiveMinimum: schema.minimum }),
-    ...(exclusiveMaximum && { exclusiveMaximum: schema.maximum }),
     ...(items && { items: fromStructural(items) }),
     ...(typeof additionalProperties === 'object' && { additionalProperties: fromStructural(additionalProperties) }),
     ...(properties && {

@@ -1,3 +1,4 @@
+import { isObject } from '../object-meta.ts';
 import type { StructuralSchema } from './apiextensions.ts';
 
 const text: StructuralSchema = { type: 'string' };
@@ -75,4 +76,16 @@ export function fieldSchema(schema: StructuralSchema, name: string): StructuralS
   if (typeof schema.additionalProperties === 'object') return schema.additionalProperties;
   const anything = schema.additionalProperties === true || schema['x-kubernetes-preserve-unknown-fields'] === true;
   return anything ? 'anything' : undefined;
+}
+
+/** Drops null values of non-nullable fields, as the API server does. */
+export function withoutNulls(node: StructuralSchema | undefined, value: unknown): unknown {
+  if (Array.isArray(value)) return value.map((item) => withoutNulls(node?.items, item));
+  if (!isObject(value)) return value;
+  const entries = Object.entries(value).flatMap(([name, field]) => {
+    const child = node === undefined ? undefined : fieldSchema(node, name);
+    if (child === undefined || child === 'anything') return [[name, field] as const];
+    return field === null && child.nullable !== true ? [] : [[name, withoutNulls(child, field)] as const];
+  });
+  return Object.fromEntries(entries);
 }

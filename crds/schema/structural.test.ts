@@ -12,11 +12,6 @@ describe('toStructural', () => {
       z.int32(),
       { type: 'integer', format: 'int32', minimum: -2147483648, maximum: 2147483647 },
     ],
-    [
-      'an exclusive bound in OpenAPI 3.0 syntax',
-      z.number().gt(0),
-      { type: 'number', minimum: 0, exclusiveMinimum: true },
-    ],
     ['a date-time without its pattern', z.iso.datetime(), { type: 'string', format: 'date-time' }],
     [
       'a closed object without additionalProperties',
@@ -63,7 +58,12 @@ describe('toStructural', () => {
   }
 
   const rejected: [string, z.ZodType, RegExp][] = [
-    ['a union', z.object({ a: z.union([z.int(), z.string()]) }), /a uses anyOf, which CRDs do not support/],
+    ['an exclusive bound', z.number().gt(0), /uses exclusiveMinimum/],
+    [
+      'a union',
+      z.object({ a: z.union([z.int(), z.string()]) }),
+      /a uses anyOf, which CRDs or the embedded API server do not support/,
+    ],
     [
       'a refinement without a matching CEL rule',
       z.object({ a: z.string().refine(() => true) }),

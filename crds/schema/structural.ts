@@ -6,7 +6,7 @@ type Raw = Readonly<Record<string, unknown>>;
 
 /** JSON schema keywords that are copied unchanged, in addition to the x-kubernetes-* extensions. */
 const copied =
-  'type description format nullable default enum required minimum maximum exclusiveMinimum exclusiveMaximum multipleOf minLength maxLength pattern minItems maxItems minProperties maxProperties'.split(
+  'type description format nullable default enum required minimum maximum minLength maxLength pattern minItems maxItems'.split(
     ' ',
   );
 const understood = new Set([...copied, 'properties', 'items', 'additionalProperties', 'propertyNames', '$schema']);
@@ -39,7 +39,9 @@ export function toStructural(schema: z.ZodType): StructuralSchema {
     const out = withFormat(Object.fromEntries(kept.map((key) => [key, node[key]])));
     if (out['x-kubernetes-int-or-string'] === true) return { anyOf: [{ type: 'integer' }, { type: 'string' }], ...out };
     const unknown = Object.keys(node).filter((key) => !understood.has(key) && !extensions.includes(key));
-    problems.push(...unknown.map((key) => `${at(path)} uses ${key}, which CRDs do not support`));
+    problems.push(
+      ...unknown.map((key) => `${at(path)} uses ${key}, which CRDs or the embedded API server do not support`),
+    );
     const fields = Object.entries((node['properties'] ?? {}) as Record<string, Raw>);
     const others = node['additionalProperties'] as Raw | boolean | undefined;
     const isOpen = others === true || (typeof others === 'object' && Object.keys(others).length === 0);
@@ -56,9 +58,7 @@ export function toStructural(schema: z.ZodType): StructuralSchema {
   };
   const structural = convert(raw, '');
   problems.push(
-    ...[...refined].map(
-      (path) => `${at(path)} has a refinement without a matching CEL rule; add it with .meta(cel(…))`,
-    ),
+    ...[...refined].map((path) => `${at(path)} has a refinement without a matching CEL rule; add it with withRules`),
   );
   if (problems.length > 0) throw new Error(`the schema cannot be converted to a CRD: ${problems.join('; ')}`);
   return structural;

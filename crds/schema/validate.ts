@@ -1,8 +1,9 @@
 import { z } from 'zod';
 import { nearest } from '../nearest.ts';
+import { isObject } from '../object-meta.ts';
 import { maxNameLength, rootRules, trainingJob } from '../trainingjob.ts';
 import type { StructuralSchema } from './apiextensions.ts';
-import { fieldSchema, objectMeta, pruneFields } from './prune.ts';
+import { fieldSchema, objectMeta, pruneFields, withoutNulls } from './prune.ts';
 import { toStructural } from './structural.ts';
 
 /**
@@ -155,20 +156,4 @@ function show(value: unknown): string {
   if (Array.isArray(value)) return 'a list';
   if (isObject(value)) return 'an object';
   return text.length > 60 ? `${text.slice(0, 57)}…"` : text;
-}
-
-/** Drops null values of non-nullable fields, as the API server does. */
-function withoutNulls(node: StructuralSchema | undefined, value: unknown): unknown {
-  if (Array.isArray(value)) return value.map((item) => withoutNulls(node?.items, item));
-  if (!isObject(value)) return value;
-  const entries = Object.entries(value).flatMap(([name, field]) => {
-    const child = node === undefined ? undefined : fieldSchema(node, name);
-    if (child === undefined || child === 'anything') return [[name, field] as const];
-    return field === null && child.nullable !== true ? [] : [[name, withoutNulls(child, field)] as const];
-  });
-  return Object.fromEntries(entries);
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

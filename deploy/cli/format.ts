@@ -41,3 +41,7 @@ export function memoryRequest(bytes: number): string {
   const mebibytes = 256 * Math.ceil(bytes / 2 ** 28);
   return mebibytes % 1024 === 0 ? `${mebibytes / 1024}Gi` : `${mebibytes}Mi`;
 }
+
+export function shellQuote(word: string): string {
+  return /^[\w./:=,@+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}

@@ -2,6 +2,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { parseDocument } from 'yaml';
 import { CommandError } from './command-error.ts';
+import { shellQuote } from './format.ts';
 import type { Terminal } from './output.ts';
 
 const crds = path.resolve(import.meta.dirname, '../../crds');
@@ -49,8 +50,6 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
   terminal.write(`\nTo train the model:\n  npx hayate run ${shellQuote(path.join(project, 'job.yaml'))}\n`);
   return 0;
 }
-
-const shellQuote = (word: string) => (/^[\w./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 /** An RFC 1035 label that leaves room for the suffixes of pod names. */
 function jobName(directory: string): string {

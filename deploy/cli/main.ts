@@ -24,22 +24,11 @@ const interruptedStatus = 130;
 /** How long a command may take to stop its processes after its launcher is gone. */
 const launcherGraceMs = 10_000;
 
-/** Loaded lazily: the Kubernetes client and TensorFlow.js take a second to load, and `hayate help` needs neither. */
-const lazyCommands = {
-  train: async () => (await import('./train.ts')).train,
-  listRuns: async () => (await import('./runs.ts')).listRuns,
-  submit: async () => (await import('./submit/submit.ts')).submit,
-  up: async () => (await import('./up.ts')).up,
-  plan: async () => (await import('./plan/plan.ts')).plan,
-  exportModels: async () => (await import('./export/export.ts')).exportModels,
-  explain: async () => (await import('./explain/explain.ts')).explain,
-  replayStep: async () => (await import('./explain/replay.ts')).replayStep,
-  validate: async () => (await import('./validate.ts')).validate,
-  installer: () => import('@hayate/worker/engine/install/prepare.ts'),
-  gpus: async () => (await import('./gpus.ts')).machineGpus,
-};
-
-/** Runs one command. @returns the exit status */
+/**
+ * Runs one command. Its module is loaded lazily: the Kubernetes client and TensorFlow.js take a second to load, and
+ * `hayate help` needs neither.
+ * @returns the exit status
+ */
 async function execute(command: ParsedCommand, terminal: Terminal, signal: AbortSignal): Promise<number> {
   switch (command.kind) {
     case 'start': {
@@ -55,36 +44,36 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
         : trainLocally({ ...command, ...read, args: process.argv.slice(2) }, terminal, signal);
     }
     case 'runs':
-      return (await lazyCommands.listRuns())(command, terminal);
+      return (await import('./runs.ts')).listRuns(command, terminal);
     case 'submit': {
       // A program may exist only in the workers' image.
       const read = readJobs(command, terminal, () => true);
       return read === undefined
         ? 2
-        : (await lazyCommands.submit())({ ...command, ...read }, terminal, signal, process.env);
+        : (await import('./submit/submit.ts')).submit({ ...command, ...read }, terminal, signal, process.env);
     }
     case 'up':
-      return (await lazyCommands.up())(command, terminal, signal, await gpusFor([]));
+      return (await import('./up.ts')).up(command, terminal, signal, await gpusFor([]));
     case 'validate': {
       // A program may exist only in the worker image, so a missing module is not a manifest error.
       const read = readJobs(command, terminal, () => true);
-      return read === undefined ? 2 : (await lazyCommands.validate())(read, terminal, signal);
+      return read === undefined ? 2 : (await import('./validate.ts')).validate(read, terminal, signal);
     }
     case 'plan': {
       const read = readJobs(command, terminal);
-      return read === undefined ? 2 : (await lazyCommands.plan())({ ...command, ...read }, terminal, signal);
+      return read === undefined ? 2 : (await import('./plan/plan.ts')).plan({ ...command, ...read }, terminal, signal);
     }
     case 'export':
-      return (await lazyCommands.exportModels())(command, terminal, process.env);
+      return (await import('./export/export.ts')).exportModels(command, terminal, process.env);
     case 'explain':
-      return (await lazyCommands.explain())(command, terminal, process.env);
+      return (await import('./explain/explain.ts')).explain(command, terminal, process.env);
     case 'replay':
-      return (await lazyCommands.replayStep())(command, terminal, process.env);
+      return (await import('./explain/replay.ts')).replayStep(command, terminal, process.env);
     case 'install':
     case 'doctor': {
       const log = (line: string) => terminal.write(`${line}\n`);
       const logError = (line: string) => terminal.writeError(`${line}\n`);
-      return (await lazyCommands.installer()).prepareEngine(
+      return (await import('@hayate/worker/engine/install/prepare.ts')).prepareEngine(
         command.kind === 'doctor' ? 'doctor' : command.target,
         process.env,
         log,
@@ -95,13 +84,13 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
 }
 
 async function trainLocally(request: TrainRequest, terminal: Terminal, signal: AbortSignal): Promise<number> {
-  for (const warning of (await lazyCommands.installer()).upgradeWarnings(process.env))
+  for (const warning of (await import('@hayate/worker/engine/install/prepare.ts')).upgradeWarnings(process.env))
     terminal.writeError(`hayate: ${warning}\n`);
-  return (await lazyCommands.train())(request, terminal, signal, await gpusFor(request.jobs));
+  return (await import('./train.ts')).train(request, terminal, signal, await gpusFor(request.jobs));
 }
 
 async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
-  return (await lazyCommands.gpus())(jobs, process.env);
+  return (await import('./gpus.ts')).machineGpus(jobs, process.env);
 }
 
 /** Reads all manifests. If any is invalid, prints all problems and returns undefined. */

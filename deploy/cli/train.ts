@@ -10,7 +10,7 @@ import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { CommandError } from './command-error.ts';
-import { displayPath, logTail } from './format.ts';
+import { displayPath, logTail, shellQuote } from './format.ts';
 import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
 import { jsonOutput, type Output, type Terminal, textOutput } from './output.ts';
@@ -111,12 +111,11 @@ const savingMs = (training: readonly FollowedJob[]) =>
 
 /** What each interrupted job has saved, and how to go on from there. */
 function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: readonly FollowedJob[]): string[] {
-  const quoted = (arg: string) => (/^[\w./:=,@+-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`);
   return training.flatMap(({ job: { metadata } }) => {
     const step = readSavedStep(run, metadata.uid);
     if (step === undefined) return [`${metadata.name}: stopped without a checkpoint`];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
-    const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(quoted).join(' ');
+    const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
     // --set would apply to every job.
     const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}`;
     return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];

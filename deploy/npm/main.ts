@@ -41,7 +41,7 @@ const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 async function main(into: string): Promise<void> {
   const loaded = loadedFiles(root, ['deploy/cli/hayate.js', programApi], resolveAsNode).filter(
-    (file) => !file.includes('node_modules/') && path.basename(file) !== 'package.json',
+    (file) => path.basename(file) !== 'package.json',
   );
   const staged = mkdtempSync(path.join(tmpdir(), 'hayate-package-'));
   const write = (file: string, text: string) => {

@@ -29,7 +29,7 @@ describe('loadedFiles', () => {
       writeFileSync(path.join(root, name), text);
     }
   };
-  const loaded = () => loadedFiles(root, ['main.ts'], resolveAsNode).filter((name) => name !== 'package.json');
+  const loaded = () => loadedFiles(root, ['main.ts'], resolveAsNode);
 
   it('follows imports of every kind, threads and data, and no types', () => {
     write({
@@ -53,29 +53,9 @@ const script = 'script.py';`,
     assert.deepEqual(loaded(), expected);
   });
 
-  it('resolves packages as Node does, and includes their package.json', () => {
-    write({
-      'main.ts': `import 'two';\nimport one from 'one';`,
-      'node_modules/two/package.json':
-        '{"name":"two","type":"module","exports":{"import":"./esm.js","require":"./cjs.js"}}',
-      'node_modules/two/esm.js': '',
-      'node_modules/two/cjs.js': '',
-      'node_modules/one/package.json': '{"name":"one","main":"lib/main"}',
-      'node_modules/one/lib/main.js': `require('./part'); require('two'); require('not-installed'); read('one.wasm')`,
-      'node_modules/one/lib/part.js': '',
-      'node_modules/one/lib/one.wasm': '',
-      'node_modules/one/lib/other.js': '',
-    });
-    assert.deepEqual(loaded(), [
-      'main.ts',
-      'node_modules/one/lib/main.js',
-      'node_modules/one/lib/one.wasm',
-      'node_modules/one/lib/part.js',
-      'node_modules/one/package.json',
-      'node_modules/two/cjs.js',
-      'node_modules/two/esm.js',
-      'node_modules/two/package.json',
-    ]);
+  it('leaves out packages', () => {
+    write({ 'main.ts': `import 'one';`, 'node_modules/one/index.js': `require('not-installed');` });
+    assert.deepEqual(loaded(), ['main.ts']);
   });
 
   it('reports all unresolved imports at once', () => {

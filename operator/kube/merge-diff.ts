@@ -1,6 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-
-type Json = null | boolean | number | string | Json[] | { [field: string]: Json };
+import { isObject } from '@hayate/crds/object-meta.ts';
 
 /**
  * Returns the JSON merge patch (RFC 7386) from `before` to `after`, or undefined if they are equal. Lists are replaced
@@ -8,8 +7,8 @@ type Json = null | boolean | number | string | Json[] | { [field: string]: Json 
  */
 export function mergeDiff(before: object, after: object): object | undefined {
   // Users choose the names of labels and parameters: a Map treats `constructor` and `__proto__` like any other key.
-  const old = new Map<string, Json | undefined>(Object.entries(before));
-  const desired = new Map<string, Json | undefined>(Object.entries(after));
+  const old = new Map<string, unknown>(Object.entries(before));
+  const desired = new Map<string, unknown>(Object.entries(after));
   const patch = new Map<string, unknown>();
   for (const field of new Set([...old.keys(), ...desired.keys()])) {
     const from = old.get(field);
@@ -22,8 +21,4 @@ export function mergeDiff(before: object, after: object): object | undefined {
     } else if (!isDeepStrictEqual(from, to)) patch.set(field, to);
   }
   return patch.size === 0 ? undefined : Object.fromEntries(patch);
-}
-
-function isObject(value: Json | undefined): value is { [field: string]: Json } {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
 }

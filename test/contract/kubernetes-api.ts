@@ -13,8 +13,6 @@ interface Meta {
   uid: string;
   resourceVersion: string;
   generation?: number;
-  continue?: string;
-  remainingItemCount?: number;
   deletionTimestamp?: string;
   finalizers?: string[];
   ownerReferences?: { name: string }[];
@@ -137,28 +135,6 @@ export function describeKubernetesApi(name: string, base: () => string): void {
       const { code, body } = await call('POST', maps, { metadata: { generateName: 'made-' }, data: {} });
       assert.equal(code, 201);
       assert.match(body.metadata.name, /^made-[a-z0-9]{5}$/);
-    });
-
-    it('paginates a consistent snapshot during concurrent writes', async () => {
-      const label = { labels: { page: 'yes' } };
-      for (const letter of 'abcde') await call('POST', maps, configMap(`page-${letter}`, label));
-      const first = await call('GET', `${maps}?limit=2&labelSelector=page%3Dyes`);
-      assert.deepEqual(
-        first.body.items.map((item) => item.metadata.name),
-        ['page-a', 'page-b'],
-      );
-      await call('DELETE', `${maps}/page-c`);
-      await call('POST', maps, configMap('page-bb', label));
-      const names: string[] = [];
-      let token = first.body.metadata.continue;
-      while (token !== undefined && token !== '') {
-        const query = `limit=2&labelSelector=page%3Dyes&continue=${encodeURIComponent(token)}`;
-        const { body } = await call('GET', `${maps}?${query}`);
-        assert.equal(body.metadata.resourceVersion, first.body.metadata.resourceVersion);
-        names.push(...body.items.map((item) => item.metadata.name));
-        token = body.metadata.continue;
-      }
-      assert.deepEqual(names, ['page-c', 'page-d', 'page-e'], 'all pages show the version of the first');
     });
 
     it('watches from a version and delivers each change once, in order, with a new version', async () => {

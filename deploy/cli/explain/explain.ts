@@ -6,10 +6,12 @@ import { modelsOf } from '../export/export.ts';
 import type { Terminal } from '../output.ts';
 import { bucketLines, stepLines } from './report.ts';
 
-type Env = Readonly<Record<string, string | undefined>>;
-
 /** Prints the time breakdown of a recorded step. @returns the exit status */
-export async function explain(options: CommandOf<'explain'>, terminal: Terminal, env: Env): Promise<number> {
+export async function explain(
+  options: CommandOf<'explain'>,
+  terminal: Terminal,
+  env: NodeJS.ProcessEnv,
+): Promise<number> {
   const { bucket, trace, json } = options;
   for await (const { job, timeline, step } of recordedSteps(options, terminal, env)) {
     const last = timeline.buckets.length - 1;
@@ -35,7 +37,7 @@ export async function explain(options: CommandOf<'explain'>, terminal: Terminal,
 export async function* recordedSteps(
   { step: requested, ...from }: Pick<CommandOf<'explain'>, 'source' | 'step' | 'context' | 'namespace'>,
   terminal: Terminal,
-  env: Env,
+  env: NodeJS.ProcessEnv,
 ): AsyncGenerator<Recording & { job: string }> {
   for await (const { job, model } of modelsOf(from, undefined, terminal, env)) {
     const timeline = model.history?.timeline;

@@ -6,10 +6,12 @@ import { table } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { recordedSteps } from './explain.ts';
 
-type Env = Readonly<Record<string, string | undefined>>;
-
 /** Simulates a recorded step with another link or all-reduce order. @returns the exit status */
-export async function replayStep(options: CommandOf<'replay'>, terminal: Terminal, env: Env): Promise<number> {
+export async function replayStep(
+  options: CommandOf<'replay'>,
+  terminal: Terminal,
+  env: NodeJS.ProcessEnv,
+): Promise<number> {
   for await (const recorded of recordedSteps(options, terminal, env)) {
     if (isSharded(recorded.timeline)) {
       const why = 'replay simulates only all-reduces; hayate explain shows its recorded steps';

@@ -20,10 +20,12 @@ import { downloadCheckpoint, selectCheckpoint } from './from-cluster.ts';
 /** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
 
-type Env = Readonly<Record<string, string | undefined>>;
-
 /** Exports the trained models of a local run or of a job on a cluster. @returns the exit status */
-export async function exportModels(request: CommandOf<'export'>, terminal: Terminal, env: Env): Promise<number> {
+export async function exportModels(
+  request: CommandOf<'export'>,
+  terminal: Terminal,
+  env: NodeJS.ProcessEnv,
+): Promise<number> {
   const selector = request.best ? 'best' : request.step;
   for await (const { job, step, model } of modelsOf(request, selector, terminal, env)) {
     const directory = join(resolve(terminal.cwd, request.output), job);
@@ -47,7 +49,7 @@ export async function exportModels(request: CommandOf<'export'>, terminal: Termi
 }
 
 /** Loads the models of a local run or of a job on a cluster. */
-export async function* modelsOf(request: Source, step: CheckpointSelector, terminal: Terminal, env: Env) {
+export async function* modelsOf(request: Source, step: CheckpointSelector, terminal: Terminal, env: NodeJS.ProcessEnv) {
   const { source, context, namespace } = request;
   const isNamed = !/[./]/.test(source); // Job names contain no slashes or dots, so a source with either is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
@@ -74,7 +76,7 @@ async function load(location: string, step: CheckpointSelector) {
   return await loadModel(file);
 }
 
-function clusterFor(source: string, env: Env, context: string | undefined) {
+function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | undefined) {
   try {
     return accessOf(env, context);
   } catch (error) {
@@ -87,7 +89,7 @@ async function fromCluster(
   { source, downloads, ...request }: Source & { downloads: string },
   step: CheckpointSelector,
   terminal: Terminal,
-  env: Env,
+  env: NodeJS.ProcessEnv,
 ) {
   const access = clusterFor(source, env, request.context);
   const { kubeconfig } = access;

@@ -5,10 +5,7 @@ import { CommandError } from '../command-error.ts';
  * Resolves the cluster like kubectl does. `context` defaults to the current context.
  * @throws CommandError if the kubeconfig is missing or incomplete
  */
-export function accessOf(
-  env: Readonly<Record<string, string | undefined>>,
-  context: string | undefined,
-): ClusterAccess {
+export function accessOf(env: NodeJS.ProcessEnv, context: string | undefined): ClusterAccess {
   try {
     return clusterAccess(env, context);
   } catch (error) {

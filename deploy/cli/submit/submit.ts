@@ -23,8 +23,6 @@ import { typeProblems } from './strip-types.ts';
 /** `configuration`: ConfigMaps and Secrets from the same files. */
 type SubmitRequest = Omit<CommandOf<'submit'>, 'files'> & Manifests;
 
-type Env = Readonly<Record<string, string | undefined>>;
-
 const tailLines = 12;
 /** An operator picks up a new job immediately. The user is warned if none has after this time. */
 const pickupTimeoutMs = 20_000;
@@ -38,7 +36,7 @@ export async function submit(
   request: SubmitRequest,
   terminal: Terminal,
   signal: AbortSignal,
-  env: Env,
+  env: NodeJS.ProcessEnv,
 ): Promise<number> {
   const access = accessOf(env, request.context);
   const namespace = request.namespace ?? access.namespace ?? 'default';

@@ -97,15 +97,11 @@ describe('access to the embedded API', () => {
     assert.equal(strange.code, 401);
   });
 
-  it('allows every self-subject access review, in JSON and protobuf', async () => {
+  it('allows every self-subject access review', async () => {
     const review = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
     const json = await server.call('POST', review, { spec: { resourceAttributes: { verb: 'get', resource: 'pods' } } });
     assert.equal(json.code, 201);
     assert.equal(json.body.status.allowed, true);
-    const rules = await server.call('POST', '/apis/authorization.k8s.io/v1/selfsubjectrulesreviews', {});
-    assert.deepEqual(rules.body.status.resourceRules[0]?.verbs, ['*']);
-    const self = await server.call('POST', '/apis/authentication.k8s.io/v1/selfsubjectreviews', {});
-    assert.equal(self.body.status.userInfo.username, 'hayate:local');
   });
 
   it('reports a port in use', async () => {

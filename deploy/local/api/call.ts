@@ -3,7 +3,6 @@ import type { Backend } from './backend.ts';
 import type { BodyReader } from './http/body.ts';
 import type { ResourceTarget } from './http/request.ts';
 import type { LogSource } from './logs.ts';
-import type { LastList } from './watch/last-list.ts';
 
 /** The context of a resource request, common to all verbs. */
 export interface Call {
@@ -17,7 +16,6 @@ export interface Call {
   /** Limit on synchronous work per request. */
   workMs: number;
   logSource: LogSource | undefined;
-  lastList: LastList;
   /** Sent as Warning headers, on errors too. */
   warnings: string[];
 }

@@ -43,8 +43,8 @@ export function wrongType(field: string, wanted: string, actual: string): Cause 
   return { reason: 'FieldValueTypeInvalid', message: `Invalid value: ${printed(actual)}: ${detail}`, field };
 }
 
-export function requiredValue(field: string, detail = ''): Cause {
-  return { reason: 'FieldValueRequired', message: `Required value${detail === '' ? '' : `: ${detail}`}`, field };
+export function requiredValue(field: string): Cause {
+  return { reason: 'FieldValueRequired', message: 'Required value', field };
 }
 
 /** A value outside its enum. */
@@ -74,10 +74,6 @@ export function tooMany(field: string, actual: number, max: number): Cause {
 
 export function duplicateValue(field: string, value: unknown): Cause {
   return { reason: 'FieldValueDuplicate', message: `Duplicate value: ${printed(value)}`, field };
-}
-
-export function forbiddenValue(field: string, detail: string): Cause {
-  return { reason: 'FieldValueForbidden', message: `Forbidden: ${detail}`, field };
 }
 
 const blocking = new Set([

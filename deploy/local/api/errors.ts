@@ -30,17 +30,14 @@ export class StatusError extends Error {
   readonly details: StatusDetails | undefined;
   /** True if the same request may succeed later. */
   readonly retryable: boolean;
-  /** Replaces an expired continue token. The client can continue with it, but later pages may show newer objects. */
-  readonly continueToken: string | undefined;
 
-  constructor(code: number, reason: string, message: string, details?: StatusDetails, continueToken?: string) {
+  constructor(code: number, reason: string, message: string, details?: StatusDetails) {
     super(message);
     this.name = 'StatusError';
     this.code = code;
     this.reason = reason;
     this.details = details;
     this.retryable = code === 409 || code === 429 || code >= 500;
-    this.continueToken = continueToken;
   }
 
   /** Returns the response body. */
@@ -48,7 +45,7 @@ export class StatusError extends Error {
     return {
       kind: 'Status',
       apiVersion: 'v1',
-      metadata: this.continueToken === undefined ? {} : { continue: this.continueToken },
+      metadata: {},
       status: 'Failure',
       message: this.message,
       reason: this.reason,

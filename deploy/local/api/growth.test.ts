@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { objectTypes, parseBody } from './http/body.ts';
 import { withTimeout } from './http/timeout.ts';
-import { strategicPatch } from './patch/strategic.ts';
 import { validate } from './schema/validate.ts';
 import { labelSelector } from './watch/selectors.ts';
 
@@ -25,13 +24,6 @@ const schema = {
 const works: Record<string, () => unknown> = {
   'a YAML body of many keys': () =>
     parseBody(Buffer.from(numbers.map((n) => `k${n}: v`).join('\n')), 'application/yaml', objectTypes),
-  'a strategic patch of a long list': () => strategicPatch({ env: items }, { env: items.toReversed() }),
-  'a new order of a long list': () =>
-    strategicPatch({ env: items }, { '$setElementOrder/env': items.filter((_, n) => n % 2 === 0).reverse() }),
-  'removals from a long list of plain values': () => {
-    const finalizers = numbers.map((n) => `f${n}`);
-    return strategicPatch({ finalizers }, { '$deleteFromPrimitiveList/finalizers': finalizers.toReversed() });
-  },
   'a list with keys that an update leaves in another order': () =>
     validate(schema, { list: items }, { list: items.toReversed() }),
   'a selector of nothing but commas': () => labelSelector(','.repeat(count)),

@@ -18,15 +18,13 @@ describe('logs of the embedded API', () => {
       { name: 'b', image: 'x' },
     ];
     await server.call('POST', pods, { metadata: { name: 'p' }, spec: { containers } });
-    await server.call('POST', pods, { metadata: { name: 'single' }, spec: { containers: containers.slice(0, 1) } });
   });
   after(() => server.api.close());
 
   it('says why there is no log', async () => {
     const message = async (path: string): Promise<string> => (await server.call('GET', path)).body.message;
     assert.equal(await message(`${pods}/none/log`), 'pods "none" not found');
-    assert.equal(await message(log), 'a container name must be specified for pod p, choose one of: [a b]');
-    assert.equal(await message(`${log}?container=x`), 'container x is not valid for pod p');
+    assert.match(await message(`${log}?container=b`), /only the first container runs/);
     assert.equal(
       await message(`${log}?container=a`),
       'container "a" in pod "p" is waiting to start: ContainerCreating',
@@ -51,16 +49,14 @@ describe('logs of the embedded API', () => {
         yield Buffer.from('more\n');
       },
     });
-    const query = 'container=b&tailLines=3&timestamps=true&sinceSeconds=5&limitBytes=14';
+    const query = 'container=a&tailLines=3&timestamps=true&sinceSeconds=5&limitBytes=14';
     const { body, headers } = await server.call('GET', `${log}?${query}`);
     assert.equal(body, 'default/p 36\nm');
     assert.equal(headers.get('content-type'), 'text/plain');
     const [{ signal: _, ...options } = {} as LogOptions] = asked;
     const sinceMs = server.clock.now.getTime() - 5000;
     assert.deepEqual(options, {
-      container: 'b',
       follow: false,
-      previous: false,
       timestamps: true,
       tailLines: 3,
       sinceMs,

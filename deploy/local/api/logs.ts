@@ -1,14 +1,12 @@
+import type { Pod } from '@hayate/operator/kube/core.ts';
 import { badRequest, StatusError } from './errors.ts';
 import { booleanParameter, integerParameter } from './http/request.ts';
-import { isObject, type JsonObject, type KubeObject } from './kinds/object.ts';
+import type { KubeObject } from './kinds/object.ts';
 
 /** Mirrors Kubernetes' PodLogOptions. */
 export interface LogOptions {
-  container: string;
   /** Stream until the container exits or the client disconnects. */
   follow: boolean;
-  /** The log of the container's previous run. */
-  previous: boolean;
   /** Prefix each line with its timestamp. */
   timestamps: boolean;
   /** Only this many lines from the end. */
@@ -29,9 +27,9 @@ export interface LogSource {
 
 export type LogChunks = AsyncIterable<string | Uint8Array>;
 
-/** Parses a log request and selects the container. Throws 400 if that container has no log. */
+/** Parses a log request. Throws 400 if the container has no log. */
 export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, signal: AbortSignal): LogOptions {
-  const container = chosenContainer(pod, query.get('container') ?? '');
+  refuseWithoutLog(pod as unknown as Pod, query);
   const tailLines = integerParameter(query, 'tailLines');
   const sinceSeconds = integerParameter(query, 'sinceSeconds', 1);
   const sinceTime = query.get('sinceTime');
@@ -43,12 +41,8 @@ export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, s
         : now.getTime() - sinceSeconds * 1000;
   if (sinceMs !== undefined && Number.isNaN(sinceMs)) throw badRequest(`sinceTime is not a time: ${sinceTime}`);
   const limitBytes = integerParameter(query, 'limitBytes', 1);
-  const previous = booleanParameter(query, 'previous');
-  refuseWithoutLog(pod, container, previous);
   return {
-    container,
     follow: booleanParameter(query, 'follow'),
-    previous,
     timestamps: booleanParameter(query, 'timestamps'),
     ...(tailLines === undefined ? {} : { tailLines }),
     ...(sinceMs === undefined ? {} : { sinceMs }),
@@ -57,50 +51,16 @@ export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, s
   };
 }
 
-function namesOf(pod: KubeObject, list: 'containers' | 'initContainers'): string[] {
-  const spec = isObject(pod['spec']) ? pod['spec'] : {};
-  const containers = spec[list];
-  return Array.isArray(containers)
-    ? containers.filter(isObject).map((c) => (typeof c['name'] === 'string' ? c['name'] : ''))
-    : [];
-}
-
-function chosenContainer(pod: KubeObject, asked: string): string {
-  const { name } = pod.metadata;
-  const all = namesOf(pod, 'containers');
-  if (asked !== '') {
-    if (all.includes(asked) || namesOf(pod, 'initContainers').includes(asked)) return asked;
-    throw badRequest(`container ${asked} is not valid for pod ${name}`);
-  }
-  if (all.length > 1) {
-    throw badRequest(`a container name must be specified for pod ${name}, choose one of: [${all.join(' ')}]`);
-  }
-  return all[0] ?? '';
-}
-
-function refuseWithoutLog(pod: KubeObject, container: string, previous: boolean): void {
-  const { name } = pod.metadata;
-  const state = statusOf(pod, container);
-  const lastState = isObject(state?.['lastState']) ? state['lastState'] : {};
-  if (previous && lastState['terminated'] === undefined) {
-    throw badRequest(`previous terminated container "${container}" in pod "${name}" not found`);
-  }
-  if (previous) return;
-  const current = isObject(state?.['state']) ? state['state'] : {};
-  if (current['running'] !== undefined || current['terminated'] !== undefined || lastState['terminated'] !== undefined)
-    return;
-  const waiting = isObject(current['waiting']) ? current['waiting']['reason'] : undefined;
-  const why = typeof waiting === 'string' ? waiting : 'ContainerCreating';
-  throw badRequest(`container "${container}" in pod "${name}" is waiting to start: ${why}`);
-}
-
-function statusOf(pod: KubeObject, container: string): JsonObject | undefined {
-  const status = isObject(pod['status']) ? pod['status'] : {};
-  const lists = [status['containerStatuses'], status['initContainerStatuses']];
-  return lists
-    .flatMap((list) => (Array.isArray(list) ? list : []))
-    .filter(isObject)
-    .find((entry) => entry['name'] === container);
+/** The local kubelet runs only the first container of a pod, and never restarts it. */
+function refuseWithoutLog({ metadata, spec, status }: Pod, query: URLSearchParams): void {
+  const first = spec.containers[0]?.name;
+  const asked = query.get('container') || first;
+  const container = `container "${asked}" in pod "${metadata.name}"`;
+  if (asked !== first) throw badRequest(`${container} has no log: only the first container runs on a local cluster`);
+  if (booleanParameter(query, 'previous')) throw badRequest(`previous terminated ${container} not found`);
+  const { running, terminated, waiting } = status?.containerStatuses?.[0]?.state ?? {};
+  if ((running ?? terminated) === undefined)
+    throw badRequest(`${container} is waiting to start: ${waiting?.reason ?? 'ContainerCreating'}`);
 }
 
 /** Throws 400 if the source rejects the request, or 503 if no kubelet is running. */

@@ -1,38 +1,18 @@
-import { partial, tableDocument } from './describe/table.ts';
-import type { View } from './kinds/negotiation.ts';
+import { tableDocument, type View } from './describe/table.ts';
 import type { KubeObject } from './kinds/object.ts';
 import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
-import type { Page } from './watch/list.ts';
 import type { WatchLine } from './watch/watch.ts';
 
 /** Renders an object in the requested representation. */
 export function objectDocument(view: View, object: KubeObject): object {
-  switch (view.form) {
-    case 'plain':
-      return object;
-    case 'metadata':
-      return partial(object);
-    case 'table':
-      return tableDocument(view, [object], { resourceVersion: object.metadata.resourceVersion ?? '' });
-  }
+  return view.isTable ? listDocument(view, [object], object.metadata.resourceVersion ?? '') : object;
 }
 
-/** Renders a list page in the requested representation. */
-export function listDocument(view: View, { items, metadata }: Page): object {
-  const { type, form } = view;
-  switch (form) {
-    case 'plain':
-      return { kind: type.listKind, apiVersion: apiVersionOf(type), metadata, items };
-    case 'metadata':
-      return {
-        kind: 'PartialObjectMetadataList',
-        apiVersion: 'meta.k8s.io/v1',
-        metadata,
-        items: items.map(partial),
-      };
-    case 'table':
-      return tableDocument(view, items, metadata);
-  }
+/** Renders a list in the requested representation. */
+export function listDocument(view: View, items: readonly KubeObject[], resourceVersion: string): object {
+  const metadata = { resourceVersion };
+  if (view.isTable) return tableDocument(view, items, metadata);
+  return { kind: view.type.listKind, apiVersion: apiVersionOf(view.type), metadata, items };
 }
 
 /** Renders a watch event in the requested representation. Only the first Table event has column definitions. */
@@ -40,8 +20,8 @@ export function watchDocument(view: View, line: WatchLine, first: boolean): obje
   if (line.type === 'ERROR') return { type: 'ERROR', object: line.status };
   const isBookmark = line.type === 'BOOKMARK';
   const object = isBookmark ? bookmark(view.type, line.version, line.endsInitialEvents) : line.object;
-  const document = isBookmark && view.form === 'table' ? object : objectDocument(view, object);
-  const columns = view.form === 'table' && !first ? { columnDefinitions: null } : {};
+  const document = isBookmark && view.isTable ? object : objectDocument(view, object);
+  const columns = view.isTable && !first ? { columnDefinitions: null } : {};
   return { type: line.type, object: { ...document, ...columns } };
 }
 

@@ -1,16 +1,17 @@
 import { pipeline } from 'node:stream/promises';
+import { storeKey } from './backend.ts';
 import type { Call } from './call.ts';
+import type { View } from './describe/table.ts';
 import { details, methodNotAllowed, noSuchPath, notImplemented } from './errors.ts';
 import { contentType, objectTypes, parseBody } from './http/body.ts';
 import { notInteractive } from './http/listener.ts';
 import { booleanParameter, type ResourceTarget, type WriteRequest, writeOptions } from './http/request.ts';
 import { sendJson } from './http/response.ts';
 import { withTimeout } from './http/timeout.ts';
-import { acceptedForm, type View } from './kinds/negotiation.ts';
 import { isObject, type Json, type KubeObject } from './kinds/object.ts';
 import { logBytes, logOptions, openLog } from './logs.ts';
 import { listDocument, objectDocument } from './represent.ts';
-import { listPage } from './watch/list.ts';
+import { selection } from './watch/selectors.ts';
 import { serveWatch } from './watch-response.ts';
 import { bindPod } from './write/bind.ts';
 import { createObject } from './write/create.ts';
@@ -70,24 +71,23 @@ function writeRequest(call: Call): WriteRequest {
   return { ...call.target, ...options, warnings: call.warnings };
 }
 
-/** Negotiates the response representation. Throws 406. */
+/** Every Kubernetes client accepts plain JSON. `kubectl get` prefers a Table. */
 function viewOf({ target, request, query, backend }: Call): View {
-  const form = acceptedForm(request.headers.accept);
-  return { type: target.type, form, includeObject: query.get('includeObject'), now: backend.now() };
+  const isTable = /;\s*as=Table\b/.test(request.headers.accept ?? '');
+  return { type: target.type, isTable, includeObject: query.get('includeObject'), now: backend.now() };
 }
 
 function objectReply(call: Call, code: number, object: KubeObject): Reply {
   return { code, body: objectDocument(viewOf(call), object) };
 }
 
+/** Ignores `limit`, as the API allows, so that a list is always one consistent page. */
 function serveList(call: Call): void {
-  const { backend, target, query, request, response } = call;
-  const view = viewOf(call);
-  const seconds = Math.floor(view.now.getTime() / 1000);
-  const key = [request.url, request.headers.accept, backend.store.version, seconds].join(' ');
-  const work = (): object => listDocument(view, listPage(backend, target, query));
-  const bytes = call.lastList.bytes(key, () => withTimeout(call.workMs, work));
-  sendJson(response, 200, bytes);
+  const { backend, target, query, response } = call;
+  if (query.get('resourceVersionMatch') === 'Exact') throw notImplemented('only the latest version can be listed here');
+  const selected = selection(query, target.type);
+  const items = backend.store.list(storeKey(target.type), target.namespace).filter(selected);
+  sendJson(response, 200, listDocument(viewOf(call), items, String(backend.store.version)));
 }
 
 async function serveGet(call: Call): Promise<void> {

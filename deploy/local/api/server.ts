@@ -5,20 +5,17 @@ import { admittedPath } from './access.ts';
 import { type Backend, storeKey, typeOfKey } from './backend.ts';
 import { startCollector } from './collector.ts';
 import { noSuchPath } from './errors.ts';
-import { bodyReader, contentType, objectTypes, parseBody } from './http/body.ts';
+import { bodyReader } from './http/body.ts';
 import { boundConnections, type ConnectionLimits } from './http/connections.ts';
-import { describeServer } from './http/documents.ts';
+import { serverDocuments } from './http/documents.ts';
 import { listen, rejectUpgrade } from './http/listener.ts';
 import { resourceTarget } from './http/request.ts';
 import { sendError, sendJson, sendText } from './http/response.ts';
-import { withTimeout } from './http/timeout.ts';
 import { createInitialObjects } from './initial-objects.ts';
 import { resourceTypes } from './kinds/resources.ts';
 import type { LogSource } from './logs.ts';
 import { serveResource } from './resource-routes.ts';
-import { isReviewPath, reviewResponse } from './reviews.ts';
 import { Store, type StoreLimits } from './store.ts';
-import { LastList } from './watch/last-list.ts';
 
 export { kubeconfig, writeKubeconfig } from './kubeconfig.ts';
 
@@ -55,6 +52,10 @@ const defaultLimits: ApiLimits = {
   eventTtlMs: 3_600_000,
 };
 
+/** For `kubectl auth can-i` and the operator's preflight check. There is no RBAC: the secret grants full access. */
+const reviewPath = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
+const allowed = { apiVersion: 'authorization.k8s.io/v1', kind: 'SelfSubjectAccessReview', status: { allowed: true } };
+
 /**
  * Starts an in-memory Kubernetes API server over HTTP on loopback, protected by a random secret in the path. It picks a
  * free port by default. Rejects with EmbeddedApiError if it cannot listen.
@@ -81,10 +82,9 @@ export async function startEmbeddedApi(options: {
   };
   createInitialObjects(backend, crds, devices);
   const secret = Buffer.from(randomBytes(24)).toString('base64url');
-  const documents = describeServer(backend.types);
+  const documents = serverDocuments(backend.types);
   const readBody = bodyReader();
   let logSource: LogSource | undefined;
-  const lastList = new LastList(1000);
 
   const serve = async (
     request: IncomingMessage,
@@ -97,15 +97,9 @@ export async function startEmbeddedApi(options: {
     if (!admitted(request, response)) return;
     const query = new URLSearchParams(rawQuery);
     if (/^\/(?:healthz|livez|readyz)(?:\/|$)/.test(path)) return sendText(response, 200, 'ok');
-    const described = request.method === 'GET' ? documents(path, request.headers.accept ?? '') : undefined;
-    if (described !== undefined) {
-      return sendJson(response, 200, described.body, { contentType: described.contentType });
-    }
-    if (request.method === 'POST' && isReviewPath(path)) {
-      const body = await readBody(request);
-      const review = withTimeout(limits.workMs, () => parseBody(body, contentType(request), objectTypes));
-      return sendJson(response, 201, reviewResponse(path, review));
-    }
+    const document = request.method === 'GET' ? documents.get(path.replace(/\/$/, '')) : undefined;
+    if (document !== undefined) return sendJson(response, 200, document);
+    if (request.method === 'POST' && path === reviewPath) return sendJson(response, 201, allowed);
     const target = resourceTarget(path, backend.types);
     if (target === undefined) throw noSuchPath();
     await serveResource({
@@ -118,7 +112,6 @@ export async function startEmbeddedApi(options: {
       bookmarkMs: limits.bookmarkMs,
       workMs: limits.workMs,
       logSource,
-      lastList,
       warnings,
     });
   };

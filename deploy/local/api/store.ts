@@ -33,7 +33,7 @@ export type StoreListener = (event: StoreEvent) => void;
 
 /**
  * The in-memory object store. All resources share one resource version counter. A bounded history of changes supports
- * resuming watches and consistent pagination. Stored objects are immutable.
+ * resuming watches. Stored objects are immutable.
  */
 export class Store {
   readonly #objects = new Map<string, Map<string, KubeObject>>();
@@ -94,29 +94,11 @@ export class Store {
     for (const [resource, objects] of this.#objects) for (const object of objects.values()) yield [resource, object];
   }
 
-  /** Lists objects as of an earlier version by undoing newer changes. Throws 410 if that version was compacted. */
-  listAt(resource: string, version: number, namespace?: string): KubeObject[] {
-    const state = new Map(this.#objects.get(resource) ?? []);
-    for (const event of this.since(version).toReversed()) {
-      if (event.resource !== resource) continue;
-      const key = keyOf(event.object.metadata.namespace, event.object.metadata.name);
-      if (event.old === undefined) state.delete(key);
-      else state.set(key, event.old);
-    }
-    return sorted(state, namespace);
-  }
-
   /** Returns the changes after `version`, oldest first. Throws 410 if it was compacted or is in the future. */
   since(version: number): StoreEvent[] {
     if (version < this.#floor || version > this.#version) throw expired(version, this.#floor);
-    let low = 0;
-    let high = this.#log.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (this.#log[middle]!.version > version) high = middle;
-      else low = middle + 1;
-    }
-    return this.#log.slice(low);
+    // Versions are consecutive.
+    return this.#log.slice(version - this.#floor);
   }
 
   /** Runs `work` as a transaction: its writes are committed only if it returns. It does not read its own writes. */
@@ -262,7 +244,7 @@ function memoryOf({ bytes, values }: Extent): number {
 }
 
 /** Sorts in the same order as etcd keys. */
-export function keyOf(namespace: string | undefined, name: string): string {
+function keyOf(namespace: string | undefined, name: string): string {
   return `${namespace ?? ''}/${name}`;
 }
 

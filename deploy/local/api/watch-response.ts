@@ -1,14 +1,7 @@
 import type { Call } from './call.ts';
-import type { View } from './kinds/negotiation.ts';
+import type { View } from './describe/table.ts';
 import { watchDocument } from './represent.ts';
-import { planWatch, startWatch, type WatchLine, type WatchSink } from './watch/watch.ts';
-
-/** Serialized events, so that each is serialized once for all watches. */
-const lines = {
-  ADDED: new WeakMap<object, Buffer>(),
-  MODIFIED: new WeakMap<object, Buffer>(),
-  DELETED: new WeakMap<object, Buffer>(),
-};
+import { planWatch, startWatch, type WatchSink } from './watch/watch.ts';
 
 /** Flushes the headers, then streams newline-delimited JSON events until either side closes. */
 export function serveWatch(call: Call, view: View): void {
@@ -23,8 +16,6 @@ export function serveWatch(call: Call, view: View): void {
   let first = true;
   const sink: WatchSink = {
     write(line) {
-      if (line.type !== 'ERROR' && line.type !== 'BOOKMARK' && view.form === 'plain')
-        return response.write(plainLine(line));
       const document = watchDocument({ ...view, now: backend.now() }, line, first);
       if (line.type !== 'ERROR' && line.type !== 'BOOKMARK') first = false;
       return response.write(`${JSON.stringify(document)}\n`);
@@ -35,13 +26,4 @@ export function serveWatch(call: Call, view: View): void {
   const watch = startWatch(backend, target, plan, sink, call.bookmarkMs);
   response.on('drain', watch.resume);
   response.once('close', watch.stop);
-}
-
-function plainLine({ type, object }: WatchLine & { type: keyof typeof lines }): Buffer {
-  let bytes = lines[type].get(object);
-  if (bytes === undefined) {
-    bytes = Buffer.from(`${JSON.stringify({ type, object })}\n`);
-    lines[type].set(object, bytes);
-  }
-  return bytes;
 }

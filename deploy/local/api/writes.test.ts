@@ -189,16 +189,14 @@ describe('writes of the embedded API', () => {
       assert.equal((await server.call('GET', `${maps}/put/scale`)).code, 404);
     });
 
-    it('patches core kinds strategically', async () => {
+    it('refuses a strategic merge patch of a list, instead of replacing the list', async () => {
       await post(pods, pod('strategic', { containers: [container, { name: 'd', image: 'y' }] }));
       const patch = { spec: { containers: [{ name: 'd', image: 'z:1' }] } };
-      const { body } = await server.call('PATCH', `${pods}/strategic`, patch, {
+      const { code, body } = await server.call('PATCH', `${pods}/strategic`, patch, {
         'Content-Type': 'application/strategic-merge-patch+json',
       });
-      assert.deepEqual(
-        body.spec.containers.map((c: { image: string }) => c.image),
-        ['x:1', 'z:1'],
-      );
+      assert.equal(code, 501);
+      assert.match(body.message, /use kubectl patch --type merge/);
     });
   });
 

@@ -4,8 +4,9 @@ import {
   credentialsFiles,
   credentialsMount,
 } from '@hayate/crds/credentials.ts';
-import type { Container, Pod, Secret } from '../../kube/core.ts';
+import type { Pod, Secret } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
+import { withMount } from './pod.ts';
 
 export function desiredSecret(job: Job, name: string, { certificate, privateKey }: Credentials): Secret {
   return {
@@ -20,15 +21,10 @@ export function desiredSecret(job: Job, name: string, { certificate, privateKey 
 
 /** Mounts the job's Secret in the worker's container only. */
 export function withCredentials(pod: Pod, { secretName, certificateSha256 }: CredentialsReference): Pod {
-  const [worker, ...others] = pod.spec.containers;
-  if (worker === undefined) return pod;
   const { volume: name, path, variable, digestVariable } = credentialsMount;
-  const mounted: Container = {
-    ...worker,
-    env: [...(worker.env ?? []), { name: variable, value: path }, { name: digestVariable, value: certificateSha256 }],
-    volumeMounts: [...(worker.volumeMounts ?? []), { name, mountPath: path, readOnly: true }],
-  };
   // The files keep the default mode: they belong to root, and the pod may have no fsGroup.
-  const volumes = [...(pod.spec.volumes ?? []), { name, secret: { secretName } }];
-  return { ...pod, spec: { ...pod.spec, volumes, containers: [mounted, ...others] } };
+  return withMount(pod, { name, secret: { secretName } }, path, [
+    { name: variable, value: path },
+    { name: digestVariable, value: certificateSha256 },
+  ]);
 }

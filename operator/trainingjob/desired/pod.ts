@@ -135,15 +135,19 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
 
 /** If the training program is in a ConfigMap, mounts it in the worker's container. */
 function withProgram({ configMap }: ProgramSpec, pod: Pod): Pod {
-  const [worker, ...others] = pod.spec.containers;
-  if (configMap === undefined || worker === undefined) return pod;
   const { volume: name, path, variable } = programMount;
+  return configMap ? withMount(pod, { name, configMap } as Volume, path, [{ name: variable, value: path }]) : pod;
+}
+
+/** Mounts a volume read-only in the worker's container, and adds variables to that container. */
+export function withMount(pod: Pod, volume: Volume, mountPath: string, variables: NonNullable<Container['env']>): Pod {
+  const [worker, ...others] = pod.spec.containers as [Container, ...Container[]];
   const mounted: Container = {
     ...worker,
-    env: [...(worker.env ?? []), { name: variable, value: path }],
-    volumeMounts: [...(worker.volumeMounts ?? []), { name, mountPath: path, readOnly: true }],
+    env: [...(worker.env ?? []), ...variables],
+    volumeMounts: [...(worker.volumeMounts ?? []), { name: volume.name, mountPath, readOnly: true }],
   };
-  const volumes = [...(pod.spec.volumes ?? []), { name, configMap } as Volume];
+  const volumes = [...(pod.spec.volumes ?? []), volume];
   return { ...pod, spec: { ...pod.spec, volumes, containers: [mounted, ...others] } };
 }
 

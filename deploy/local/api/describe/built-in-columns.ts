@@ -1,8 +1,7 @@
 import type { KubeObject } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
+import { ageSince } from './ages.ts';
 import { ageColumn, type Column, column, listAt, nameColumn, textAt, valueAt, wide } from './column.ts';
-import { eventColumns } from './event-columns.ts';
-import { podIp, podReady, podRestarts, podStatus } from './pod-cells.ts';
 
 const text = (path: string, otherwise?: string): Column['cell'] => {
   return (object) => textAt(object, path, otherwise);
@@ -15,16 +14,28 @@ const entries = (...paths: string[]): Column['cell'] => {
 
 const data = (...paths: string[]): Column => ({ ...column('Data', entries(...paths)), type: 'integer' });
 
+/** The local kubelet runs only the first container of a pod, and never restarts it. */
+const container = 'status.containerStatuses.0';
+
 const pod: readonly Column[] = [
-  column('Ready', podReady),
+  column('Ready', (object) => {
+    return `${valueAt(object, `${container}.ready`) === true ? 1 : 0}/${listAt(object, 'spec.containers').length}`;
+  }),
   column('Status', podStatus),
-  column('Restarts', podRestarts),
+  column('Restarts', () => '0'),
   ageColumn,
-  wide('IP', podIp),
+  wide('IP', text('status.podIP')),
   wide('Node', text('spec.nodeName')),
-  wide('Nominated Node', text('status.nominatedNodeName')),
-  wide('Readiness Gates', () => '<none>'),
 ];
+
+/** In order of precedence: Terminating, the container's reason, the phase. Source: Kubernetes' printPod. */
+function podStatus(object: KubeObject): string {
+  const phase = textAt(object, 'status.phase', 'Unknown');
+  if (object.metadata.deletionTimestamp !== undefined && phase !== 'Succeeded' && phase !== 'Failed')
+    return 'Terminating';
+  const state = valueAt(object, `${container}.state`);
+  return textAt(state, 'waiting.reason', textAt(state, 'terminated.reason', phase));
+}
 
 const service: readonly Column[] = [
   column('Type', text('spec.type')),
@@ -45,50 +56,30 @@ function servicePorts(object: KubeObject): string {
   return ports.join(',') || '<none>';
 }
 
-function nodeStatus(object: KubeObject): string {
-  const ready = listAt(object, 'status.conditions').find((condition) => valueAt(condition, 'type') === 'Ready');
-  if (ready === undefined) return 'Unknown';
-  return valueAt(ready, 'status') === 'True' ? 'Ready' : 'NotReady';
-}
-
-const nodeAddress = (type: string): Column['cell'] => {
-  return (object) =>
-    textAt(
-      listAt(object, 'status.addresses').find((a) => valueAt(a, 'type') === type),
-      'address',
-    );
-};
-
-const node: readonly Column[] = [
-  column('Status', nodeStatus),
-  column('Roles', () => '<none>'),
-  ageColumn,
-  column('Version', text('status.nodeInfo.kubeletVersion', '')),
-  wide('Internal-IP', nodeAddress('InternalIP')),
-  wide('External-IP', nodeAddress('ExternalIP')),
-  wide('OS-Image', text('status.nodeInfo.osImage', '<unknown>')),
-  wide('Kernel-Version', text('status.nodeInfo.kernelVersion', '<unknown>')),
-  wide('Container-Runtime', text('status.nodeInfo.containerRuntimeVersion', '<unknown>')),
+const event: readonly Column[] = [
+  column('Last Seen', (object, now) => ageSince(object['lastTimestamp'] ?? object.metadata.creationTimestamp, now)),
+  column('Type', text('type', '')),
+  column('Reason', text('reason', '')),
+  column('Object', ({ involvedObject: involved }) => {
+    return `${textAt(involved, 'kind', '').toLowerCase()}/${textAt(involved, 'name', '')}`;
+  }),
+  wide('Source', text('source.component', '')),
+  column('Message', text('message', '')),
+  wide('Count', text('count', '1')),
+  { ...nameColumn, priority: 1 },
 ];
 
 const byPlural: Readonly<Record<string, readonly Column[]>> = {
   pods: pod,
   services: service,
-  nodes: node,
+  nodes: [column('Status', () => 'Ready'), ageColumn],
   namespaces: [column('Status', text('status.phase')), ageColumn],
   configmaps: [data('data', 'binaryData'), ageColumn],
   secrets: [column('Type', text('type', '')), data('data'), ageColumn],
   leases: [column('Holder', text('spec.holderIdentity', '')), ageColumn],
 };
 
-const created: Column = {
-  name: 'Created At',
-  type: 'date',
-  cell: (object) => object.metadata.creationTimestamp ?? null,
-};
-
-/** Returns the same columns, in the same order, as kube-apiserver. */
-export function builtInColumns(type: ResourceType): readonly Column[] {
-  if (type.plural === 'events') return eventColumns;
-  return [nameColumn, ...(byPlural[type.plural] ?? [created])];
+/** Those of kube-apiserver's columns that can have a value on a local cluster. */
+export function builtInColumns({ plural }: ResourceType): readonly Column[] {
+  return plural === 'events' ? event : [nameColumn, ...(byPlural[plural] ?? [ageColumn])];
 }

@@ -1,90 +1,29 @@
 import assert from 'node:assert/strict';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { apiVersionOf, resourceTypes } from '../kinds/resources.ts';
-import {
-  aggregatedDiscovery,
-  coreVersions,
-  groupDocument,
-  groupList,
-  groupVersions,
-  resourceList,
-  wantsAggregated,
-} from './discovery.ts';
+import { coreVersions, groupList, groupVersions, resourceList, serverVersion } from './discovery.ts';
 import { openApi } from './openapi.ts';
-import { versionDocument } from './version.ts';
 
 const types = resourceTypes([trainingJobCrd()]);
 
-interface Discovered {
-  resource: string;
-  scope: string;
-  verbs: string[];
-  responseKind: object;
-  shortNames?: string[];
-  categories?: string[];
-  subresources?: { subresource: string; responseKind: object; verbs: string[] }[];
-}
-interface Aggregated {
-  items: { metadata: { name: string }; versions: { version: string; resources: Discovered[] }[] }[];
-}
-
-const resourcesOf = (root: 'api' | 'apis', group: string): Discovered[] => {
-  const { items } = aggregatedDiscovery(types, root) as Aggregated;
-  return items.find((item) => item.metadata.name === group)?.versions[0]?.resources ?? [];
-};
+const resourcesOf = (groupVersion: string) =>
+  (resourceList(types, groupVersion) as { resources: { name: string; verbs: string[] }[] }).resources;
 
 describe('discovery', () => {
-  it('lists a custom resource with its names and subresources', () => {
-    const kind = { group: 'hayate.dev', version: 'v1alpha1', kind: 'TrainingJob' };
-    const verbs = ['get', 'patch', 'update'];
-    assert.deepEqual(resourcesOf('apis', 'hayate.dev'), [
-      {
-        resource: 'trainingjobs',
-        responseKind: kind,
-        scope: 'Namespaced',
-        singularResource: 'trainingjob',
-        verbs: ['create', 'delete', 'get', 'list', 'patch', 'update', 'watch'],
-        shortNames: ['tj'],
-        categories: ['all'],
-        subresources: [
-          { subresource: 'scale', responseKind: { group: 'autoscaling', version: 'v1', kind: 'Scale' }, verbs },
-          { subresource: 'status', responseKind: kind, verbs },
-        ],
-      },
-    ]);
-  });
-
-  it('keeps the core group apart from the others', () => {
-    const names = resourcesOf('api', '').map((r) => r.resource);
-    assert.deepEqual(names, ['configmaps', 'events', 'namespaces', 'nodes', 'pods', 'secrets', 'services']);
-    assert.deepEqual(resourcesOf('apis', ''), []);
-    assert.deepEqual(
-      resourcesOf('api', '')
-        .find((r) => r.resource === 'pods')
-        ?.subresources?.map((s) => s.subresource),
-      ['log', 'status'],
-    );
-    assert.equal(resourcesOf('api', '').find((r) => r.resource === 'namespaces')?.scope, 'Cluster');
+  it('lists a custom resource with its names', () => {
+    assert.deepEqual(resourcesOf('hayate.dev/v1alpha1')[0], {
+      name: 'trainingjobs',
+      singularName: 'trainingjob',
+      namespaced: true,
+      kind: 'TrainingJob',
+      verbs: ['create', 'delete', 'get', 'list', 'patch', 'update', 'watch'],
+      shortNames: ['tj'],
+      categories: ['all'],
+    });
   });
 
   it('lists no write verbs for read-only resources', () => {
-    assert.deepEqual(resourcesOf('apis', 'apiextensions.k8s.io')[0]?.verbs, ['get', 'list', 'watch']);
-  });
-
-  it('detects requests for aggregated discovery', () => {
-    const one = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList';
-    assert.equal(
-      wantsAggregated(
-        `${one},application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json`,
-      ),
-      true,
-    );
-    assert.equal(
-      wantsAggregated('application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList,application/json'),
-      false,
-    );
-    assert.equal(wantsAggregated('application/json, */*'), false);
-    assert.equal(wantsAggregated(''), false);
+    assert.deepEqual(resourcesOf('apiextensions.k8s.io/v1')[0]?.verbs, ['get', 'list', 'watch']);
   });
 
   it('has a list for every group that it names, and for no other', () => {
@@ -94,17 +33,14 @@ describe('discovery', () => {
       ['coordination.k8s.io', 'networking.k8s.io', 'apiextensions.k8s.io', 'hayate.dev'],
     );
     for (const group of groups) {
-      assert.ok(groupDocument(types, group.name));
       for (const { groupVersion } of group.versions) assert.ok(resourceList(types, groupVersion));
     }
     assert.deepEqual((coreVersions() as { versions: string[] }).versions, ['v1']);
     assert.ok(resourceList(types, 'v1'));
     assert.equal(resourceList(types, 'apps/v1'), undefined);
-    assert.equal(groupDocument(types, 'apps'), undefined);
-    assert.equal(groupDocument(types, ''), undefined);
   });
 
-  it('lists subresources by their full names for older clients', () => {
+  it('lists subresources by their full names', () => {
     const { resources } = resourceList(types, 'hayate.dev/v1alpha1') as {
       resources: { name: string; kind: string; group?: string }[];
     };
@@ -179,7 +115,7 @@ describe('OpenAPI', () => {
 
 describe('version', () => {
   it('is a version that clients can read', () => {
-    const { major, minor, gitVersion } = versionDocument() as Record<string, string>;
-    assert.match(gitVersion!, new RegExp(`^v${major}\\.${minor}\\.\\d+\\+hayate$`));
+    const { major, minor, gitVersion } = serverVersion;
+    assert.match(gitVersion, new RegExp(`^v${major}\\.${minor}\\.\\d+\\+hayate$`));
   });
 });

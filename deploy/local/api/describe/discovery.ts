@@ -1,4 +1,3 @@
-import { mediaTypes } from '../kinds/negotiation.ts';
 import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 
 interface Kind {
@@ -31,71 +30,21 @@ export function groupVersions(types: readonly ResourceType[]): { group: string; 
   return [...seen.values()];
 }
 
-/** Without this content type, clients parse {@link aggregatedDiscovery} as legacy discovery. */
-export const aggregatedContentType = 'application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList';
+/** The emulated Kubernetes minor version. Clients warn about a large version skew. */
+const minor = 36;
 
-/** Whether the Accept header requests aggregated discovery. */
-export function wantsAggregated(accept: string): boolean {
-  return mediaTypes(accept).some(
-    ({ name, parameters: p }) =>
-      name === 'application/json' &&
-      p['g'] === 'apidiscovery.k8s.io' &&
-      p['v'] === 'v2' &&
-      p['as'] === 'APIGroupDiscoveryList',
-  );
-}
+/** Response for /version. The `+hayate` suffix marks this as not being kube-apiserver. */
+export const serverVersion = { major: '1', minor: String(minor), gitVersion: `v1.${minor}.0+hayate` };
 
-/** Lists the core group's kinds for /api, and all other kinds for /apis. Source: apidiscovery.k8s.io/v2. */
-export function aggregatedDiscovery(types: readonly ResourceType[], root: 'api' | 'apis'): object {
-  const below = types.filter((type) => (type.group === '') === (root === 'api'));
-  const groups = [...new Set(below.map((type) => type.group))];
-  return {
-    kind: 'APIGroupDiscoveryList',
-    apiVersion: 'apidiscovery.k8s.io/v2',
-    metadata: {},
-    items: groups.map((name) => {
-      const own = below.filter((type) => type.group === name);
-      return {
-        metadata: { name, creationTimestamp: null },
-        versions: groupVersions(own).map(({ version }) => ({
-          version,
-          freshness: 'Current',
-          resources: own.filter((type) => type.version === version).map(discoveredResource),
-        })),
-      };
-    }),
-  };
-}
-
-function discoveredResource(type: ResourceType): object {
-  const subs = subresources(type).map(({ name, verbs, kind }) => ({ subresource: name, responseKind: kind, verbs }));
-  return {
-    resource: type.plural,
-    responseKind: kindOf(type),
-    scope: type.namespaced ? 'Namespaced' : 'Cluster',
-    singularResource: type.singular,
-    verbs: type.verbs,
-    ...(type.shortNames.length === 0 ? {} : { shortNames: type.shortNames }),
-    ...(type.categories.length === 0 ? {} : { categories: type.categories }),
-    ...(subs.length === 0 ? {} : { subresources: subs }),
-  };
-}
-
-/** Legacy discovery response for /api. */
+/** Response for /api. Clients ask for aggregated discovery first, but accept these documents instead. */
 export function coreVersions(): object {
   return { kind: 'APIVersions', versions: ['v1'], serverAddressByClientCIDRs: [] };
 }
 
-/** Legacy discovery response for /apis. */
+/** Response for /apis. */
 export function groupList(types: readonly ResourceType[]): object {
   const groups = [...new Set(types.map((type) => type.group))].filter((group) => group !== '');
   return { kind: 'APIGroupList', apiVersion: 'v1', groups: groups.map((group) => groupEntry(types, group)) };
-}
-
-/** Response for /apis/GROUP, or undefined if the group is not served. */
-export function groupDocument(types: readonly ResourceType[], group: string): object | undefined {
-  if (group === '' || !types.some((type) => type.group === group)) return undefined;
-  return { kind: 'APIGroup', apiVersion: 'v1', ...groupEntry(types, group) };
 }
 
 function groupEntry(types: readonly ResourceType[], group: string): object {

@@ -1,14 +1,23 @@
 import type { PrinterColumn } from '@hayate/crds/schema/apiextensions.ts';
-import type { View } from '../kinds/negotiation.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 import { ageSince } from './ages.ts';
 import { builtInColumns } from './built-in-columns.ts';
 import { type Cell, type Column, nameColumn, valueAt } from './column.ts';
 
+/** Determines how objects are rendered in a response. */
+export interface View {
+  type: ResourceType;
+  isTable: boolean;
+  /** Rows of a Table have the metadata (the default), the whole object (`Object`) or nothing (`None`). */
+  includeObject: string | null;
+  /** Reference time for Age columns. */
+  now: Date;
+}
+
 /** Renders objects as the meta.k8s.io/v1 Table that `kubectl get` prints. `metadata` is the ListMeta. */
 export function tableDocument(
-  { type, includeObject, now }: Omit<View, 'form'>,
+  { type, includeObject, now }: Omit<View, 'isTable'>,
   objects: readonly KubeObject[],
   metadata: object,
 ): object {
@@ -31,14 +40,10 @@ export function tableDocument(
   };
 }
 
-export function partial(object: KubeObject): object {
-  return { kind: 'PartialObjectMetadata', apiVersion: 'meta.k8s.io/v1', metadata: object.metadata };
-}
-
 function rowObject(object: KubeObject, includeObject: string | null): object | null {
   if (includeObject === 'Object') return object;
   if (includeObject === 'None') return null;
-  return partial(object);
+  return { kind: 'PartialObjectMetadata', apiVersion: 'meta.k8s.io/v1', metadata: object.metadata };
 }
 
 function columnsOf(type: ResourceType): readonly Column[] {

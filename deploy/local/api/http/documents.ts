@@ -1,51 +1,19 @@
-import {
-  aggregatedContentType,
-  aggregatedDiscovery,
-  coreVersions,
-  groupDocument,
-  groupList,
-  resourceList,
-  wantsAggregated,
-} from '../describe/discovery.ts';
+import { coreVersions, groupList, resourceList, serverVersion } from '../describe/discovery.ts';
 import { openApi } from '../describe/openapi.ts';
-import { versionDocument } from '../describe/version.ts';
-import type { ResourceType } from '../kinds/resources.ts';
+import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 
-export interface ServerDocument {
-  body: object;
-  contentType: string;
-}
-
-/** Returns a handler for the version, discovery and OpenAPI paths. It returns undefined for other paths. */
-export function describeServer(
-  types: readonly ResourceType[],
-): (path: string, accept: string) => ServerDocument | undefined {
+/** The version, discovery and OpenAPI documents, by path. */
+export function serverDocuments(types: readonly ResourceType[]): Map<string, object | undefined> {
   const { index, documents } = openApi(types);
-  const document = (path: string): object | undefined => {
-    const parts = path.split('/').slice(1);
-    const rest = parts.slice(1).join('/');
-    switch (parts[0] ?? '') {
-      case 'version':
-        return rest === '' ? versionDocument() : undefined;
-      case 'openapi':
-        return rest === 'v3' ? index : documents.get(parts.slice(2).join('/'));
-      case 'api':
-        return rest === '' ? coreVersions() : parts.length === 2 ? resourceList(types, rest) : undefined;
-      case 'apis':
-        if (rest === '') return groupList(types);
-        if (parts.length === 2) return groupDocument(types, rest);
-        return parts.length === 3 ? resourceList(types, rest) : undefined;
-      default:
-        return undefined;
-    }
-  };
-  return (rawPath, accept) => {
-    const path = rawPath.length > 1 && rawPath.endsWith('/') ? rawPath.slice(0, -1) : rawPath;
-    if ((path === '/api' || path === '/apis') && wantsAggregated(accept)) {
-      const body = aggregatedDiscovery(types, path === '/api' ? 'api' : 'apis');
-      return { body, contentType: aggregatedContentType };
-    }
-    const body = document(path);
-    return body === undefined ? undefined : { body, contentType: 'application/json' };
-  };
+  const paths = new Map<string, object | undefined>([
+    ['/version', serverVersion],
+    ['/api', coreVersions()],
+    ['/apis', groupList(types)],
+    ['/openapi/v3', index],
+  ]);
+  for (const type of types) {
+    const path = `${type.group === '' ? 'api' : 'apis'}/${apiVersionOf(type)}`;
+    paths.set(`/${path}`, resourceList(types, apiVersionOf(type))).set(`/openapi/v3/${path}`, documents.get(path));
+  }
+  return paths;
 }

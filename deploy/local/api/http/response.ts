@@ -15,17 +15,17 @@ function warningHeaders(warnings: readonly string[]): string[] {
   });
 }
 
-/** Sends a JSON response with one Warning header per warning. `body` may be an already serialized Buffer. */
+/** Sends a JSON response with one Warning header per warning. */
 export function sendJson(
   response: ServerResponse,
   code: number,
   body: object,
-  options: { warnings?: readonly string[]; contentType?: string; retryAfterSeconds?: number | undefined } = {},
+  options: { warnings?: readonly string[]; retryAfterSeconds?: number | undefined } = {},
 ): void {
   const warnings = warningHeaders(options.warnings ?? []);
-  const bytes = Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body));
+  const bytes = Buffer.from(JSON.stringify(body));
   response.writeHead(code, {
-    'Content-Type': options.contentType ?? 'application/json',
+    'Content-Type': 'application/json',
     'Content-Length': bytes.length,
     'Cache-Control': 'no-cache, private',
     ...(warnings.length === 0 ? {} : { Warning: warnings }),

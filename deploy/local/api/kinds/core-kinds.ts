@@ -1,4 +1,5 @@
 import { podSpecProblems } from '@hayate/crds/pod-template.ts';
+import { requiredValue } from '../causes.ts';
 import type { StatusCause } from '../errors.ts';
 import { isObject, type Json, type JsonObject, type KubeObject } from './object.ts';
 import { podChangeCauses } from './pod-changes.ts';
@@ -118,12 +119,11 @@ function secret(object: KubeObject): KubeObject {
 /** Partial validation of core kinds: only errors that would mislead the user if the object were accepted. */
 export function* coreCauses(object: KubeObject, old?: KubeObject): Generator<StatusCause> {
   const spec = isObject(object['spec']) ? object['spec'] : {};
-  const required = (field: string): StatusCause => ({ reason: 'FieldValueRequired', message: 'Required value', field });
   if (object.kind === 'Pod') {
     const containers = list(spec['containers']);
-    if (containers.length === 0) yield required('spec.containers');
+    if (containers.length === 0) yield requiredValue('spec.containers');
     for (const [index, container] of containers.entries()) {
-      if (container['name'] === undefined) yield required(`spec.containers[${index}].name`);
+      if (container['name'] === undefined) yield requiredValue(`spec.containers[${index}].name`);
     }
     if (old !== undefined && containers.length > 0) yield* podChangeCauses(object, old);
     if (old === undefined && containers.length > 0) {

@@ -66,11 +66,9 @@ function metadata(message: Uint8Array): JsonObject {
   });
 }
 
-const reviews = new Set(['SelfSubjectAccessReview', 'SelfSubjectRulesReview', 'SelfSubjectReview']);
-
 /**
- * Decodes the protobuf bodies that `kubectl create` and `kubectl auth` send: Namespaces, ConfigMaps, Secrets and access
- * reviews (kind only). Throws 400 for other kinds or malformed input.
+ * Decodes the protobuf bodies that `kubectl create` sends for Namespaces, ConfigMaps and Secrets. Throws 400 for other
+ * kinds or malformed input.
  */
 export function decodeProtobuf(body: Uint8Array): JsonObject {
   if (!magic.every((byte, index) => body[index] === byte))
@@ -80,7 +78,6 @@ export function decodeProtobuf(body: Uint8Array): JsonObject {
   const message = bytesOf(envelope, 2);
   const apiVersion = stringOf(type, 1);
   const kind = stringOf(type, 2);
-  if (reviews.has(kind)) return { apiVersion, kind };
   switch (kind) {
     case 'Namespace':
       return { apiVersion, kind, metadata: metadata(message) };

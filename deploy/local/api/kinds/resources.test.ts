@@ -31,7 +31,7 @@ describe('resourceTypes', () => {
     const [version] = definition.spec.versions;
     const { additionalPrinterColumns: _columns, subresources: _subresources, ...bare } = version!;
     const versions = [
-      { ...bare, name: 'v1', selectableFields: [{ jsonPath: '.spec.colour' }] },
+      { ...bare, name: 'v1' },
       { ...bare, name: 'v0', served: false },
     ];
     const own = resourceTypes([{ ...definition, spec: { ...definition.spec, scope: 'Cluster', versions } }]).filter(
@@ -46,6 +46,5 @@ describe('resourceTypes', () => {
       ['Age'],
     );
     assert.deepEqual([own[0]?.status, own[0]?.scale, own[0]?.namespaced], [false, undefined, false]);
-    assert.deepEqual(own[0]?.selectableFields, ['spec.colour']);
   });
 });

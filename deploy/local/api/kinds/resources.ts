@@ -158,6 +158,6 @@ function customResource(crd: CustomResourceDefinition, version: CrdVersion): Res
     printerColumns: version.additionalPrinterColumns ?? [
       { name: 'Age', type: 'date', jsonPath: '.metadata.creationTimestamp' },
     ],
-    selectableFields: (version.selectableFields ?? []).map((field) => field.jsonPath.replace(/^\./, '')),
+    selectableFields: [],
   };
 }

@@ -1,31 +1,21 @@
 import { type CelInput, type CelResult, celEnv, isCelError, parse, plan } from '@bufbuild/cel';
 import { strings } from '@bufbuild/cel/ext';
-import type { SchemaRule, StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
-import { duplicateValue, forbiddenValue, invalidValue, invalidWithoutValue, requiredValue } from '../causes.ts';
+import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
+import { invalidValue, invalidWithoutValue } from '../causes.ts';
 import type { StatusCause as Cause } from '../errors.ts';
 import { isObject, jsonEqual, ownField } from '../kinds/object.ts';
 import { celValue } from './cel-value.ts';
 import { counterparts } from './list-map.ts';
 
 type Program = (bindings: Record<string, CelInput>) => CelResult;
-type Compiled = { ok: true; evaluate: Program; usesOldSelf: boolean } | { ok: false; error: string };
 
 const environment = celEnv({ funcs: strings });
-const programs = new Map<string, Compiled>();
+/** The cache needs no bound, because rules come only from CRDs. */
+const programs = new Map<string, Program>();
 
-/** Compiles and caches a rule. The cache needs no bound, because rules come only from CRDs. */
-function compiled(expression: string): Compiled {
-  const known = programs.get(expression);
-  if (known !== undefined) return known;
-  let result: Compiled;
-  try {
-    const evaluate = plan(environment, parse(expression));
-    result = { ok: true, evaluate, usesOldSelf: /\boldSelf\b/.test(expression) };
-  } catch (error) {
-    result = { ok: false, error: (error as Error).message };
-  }
-  programs.set(expression, result);
-  return result;
+function compiled(expression: string): Program {
+  if (!programs.has(expression)) programs.set(expression, plan(environment, parse(expression)));
+  return programs.get(expression)!;
 }
 
 /**
@@ -40,7 +30,6 @@ export function validateRules(schema: StructuralSchema, value: unknown, old?: un
 function* visit(schema: StructuralSchema, value: unknown, old: unknown, field: string): Generator<Cause> {
   if (value === null || value === undefined) return;
   yield* ownRules(schema, value, old, field);
-  for (const branch of schema.allOf ?? []) yield* visit(branch, value, old, field);
   if (Array.isArray(value)) {
     const { items } = schema;
     if (items === undefined) return;
@@ -64,55 +53,17 @@ function ownRules(schema: StructuralSchema, value: unknown, old: unknown, field:
   const bindings: Record<string, CelInput> = { self: celValue(schema, value) };
   if (old !== undefined && old !== null) bindings['oldSelf'] = celValue(schema, old);
   const unchanged = old !== undefined && jsonEqual(value, old);
-  return rules.flatMap((rule) => ruleCauses(rule, schema, value, bindings, unchanged, field));
-}
-
-function ruleCauses(
-  rule: SchemaRule,
-  schema: StructuralSchema,
-  value: unknown,
-  bindings: Record<string, CelInput>,
-  unchanged: boolean,
-  field: string,
-): Cause[] {
-  const program = compiled(rule.rule);
-  const root = field === '' ? '<nil>' : field;
-  if (!program.ok) return [invalidWithoutValue(root, `rule compile error: ${program.error}`)];
-  if (program.usesOldSelf && bindings['oldSelf'] === undefined) return [];
-  const result = program.evaluate(bindings);
-  if (result === true || (unchanged && !program.usesOldSelf)) return [];
-  const name = (rule.message ?? rule.rule).trim();
-  if (isCelError(result)) {
-    const why = result.message.replace(/^field not found: /, 'no such key: ');
-    return [invalidWithoutValue(root, `${why} evaluating rule: ${name}`)];
-  }
-  const below = rule.fieldPath?.replace(/^\./, '') ?? '';
-  const at = [field, below].filter((part) => part !== '').join('.') || '<nil>';
-  return [cause(rule, schema, value, at, ruleMessage(rule, bindings))];
-}
-
-function ruleMessage(rule: SchemaRule, bindings: Record<string, CelInput>): string {
-  if (rule.messageExpression !== undefined) {
-    const program = compiled(rule.messageExpression);
-    const text = program.ok ? program.evaluate(bindings) : undefined;
-    if (typeof text === 'string' && text.trim() !== '' && !text.trim().includes('\n')) return text.trim();
-  }
-  return rule.message === undefined ? `failed rule: ${rule.rule.trim()}` : rule.message.trim();
-}
-
-/** Objects and lists are not printed, as of Kubernetes 1.35 (kubernetes/kubernetes pull request 133832). */
-function cause(rule: SchemaRule, schema: StructuralSchema, value: unknown, at: string, detail: string): Cause {
-  switch (rule.reason) {
-    case 'FieldValueRequired':
-      return requiredValue(at, detail);
-    case 'FieldValueForbidden':
-      return forbiddenValue(at, detail);
-    case 'FieldValueDuplicate':
-      return duplicateValue(at, value);
-    case undefined:
-    default: {
-      const large = schema.type === 'object' || schema.type === 'array';
-      return large ? invalidWithoutValue(at, detail) : invalidValue(at, value, detail);
+  return rules.flatMap(({ rule, message, fieldPath = '' }) => {
+    const usesOldSelf = /\boldSelf\b/.test(rule);
+    if (usesOldSelf ? bindings['oldSelf'] === undefined : unchanged) return [];
+    const result = compiled(rule)(bindings);
+    if (result === true) return [];
+    if (isCelError(result)) {
+      const why = result.message.replace(/^field not found: /, 'no such key: ');
+      return invalidWithoutValue(field || '<nil>', `${why} evaluating rule: ${message}`);
     }
-  }
+    const at = `${field}${fieldPath}`.replace(/^\./, '') || '<nil>';
+    // Objects and lists are not printed, as of Kubernetes 1.35 (kubernetes/kubernetes pull request 133832).
+    return typeof value === 'object' ? invalidWithoutValue(at, message) : invalidValue(at, value, message);
+  });
 }

@@ -1,8 +1,7 @@
 import { canonicalText, isObject, ownField } from '../kinds/object.ts';
 
-/** Returns an item's identity: its key fields in a map list, otherwise the item itself. */
-export function identity(keys: readonly string[] | undefined, item: unknown): unknown {
-  if (keys === undefined) return item;
+/** Returns an item's identity: its key fields. */
+export function identity(keys: readonly string[], item: unknown): unknown {
   return Object.fromEntries(keys.map((key) => [key, isObject(item) ? ownField(item, key) : undefined]));
 }
 

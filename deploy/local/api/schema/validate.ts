@@ -33,7 +33,8 @@ function* visit(schema: StructuralSchema, value: unknown, field: string, old: un
   yield* valueCauses(schema, value, field);
   if (Array.isArray(value)) yield* listCauses(schema, value, field, old);
   else if (isObject(value)) yield* objectCauses(schema, value, field, old);
-  yield* combinedCauses(schema, value, field);
+  if (schema.anyOf?.every((branch) => typeCauses(branch, value, field).length > 0))
+    yield invalidValue(field, value, `"${field}" must validate at least one schema (anyOf)`);
 }
 
 function typeCauses(schema: StructuralSchema, value: unknown, field: string): Cause[] {
@@ -70,14 +71,6 @@ function isDateTime(text: string): boolean {
   );
 }
 
-const patterns = new Map<string, RegExp>();
-
-function matches(pattern: string, text: string): boolean {
-  const compiled = patterns.get(pattern) ?? new RegExp(pattern, 'u');
-  patterns.set(pattern, compiled);
-  return compiled.test(text);
-}
-
 function valueCauses(schema: StructuralSchema, value: unknown, field: string): Cause[] {
   const causes: Cause[] = [];
   if (
@@ -99,22 +92,14 @@ function textCauses(schema: StructuralSchema, value: string, field: string): Cau
   if (minLength !== undefined && length < minLength) {
     return [invalidValue(field, value, `${field} in body should be at least ${minLength} chars long`)];
   }
-  if (pattern === undefined || matches(pattern, value)) return [];
+  if (pattern === undefined || new RegExp(pattern, 'u').test(value)) return [];
   return [invalidValue(field, value, `${field} in body should match '${pattern}'`)];
 }
 
-function numberCauses(schema: StructuralSchema, value: number, field: string): Cause[] {
-  const { minimum, maximum, exclusiveMinimum, exclusiveMaximum, multipleOf } = schema;
-  const causes: Cause[] = [];
-  const bad = (rule: string): number => causes.push(invalidValue(field, value, `${field} in body should be ${rule}`));
-  if (multipleOf !== undefined && !Number.isInteger(value / multipleOf)) bad(`a multiple of ${multipleOf}`);
-  if (maximum !== undefined && (exclusiveMaximum === true ? value >= maximum : value > maximum)) {
-    bad(`${exclusiveMaximum === true ? 'less than' : 'less than or equal to'} ${maximum}`);
-  }
-  if (minimum !== undefined && (exclusiveMinimum === true ? value <= minimum : value < minimum)) {
-    bad(`${exclusiveMinimum === true ? 'greater than' : 'greater than or equal to'} ${minimum}`);
-  }
-  return causes;
+function numberCauses({ minimum, maximum }: StructuralSchema, value: number, field: string): Cause[] {
+  const bad = (rule: string) => [invalidValue(field, value, `${field} in body should be ${rule}`)];
+  if (maximum !== undefined && value > maximum) return bad(`less than or equal to ${maximum}`);
+  return minimum !== undefined && value < minimum ? bad(`greater than or equal to ${minimum}`) : [];
 }
 
 function* listCauses(schema: StructuralSchema, value: unknown[], field: string, old: unknown): Generator<Cause> {
@@ -128,7 +113,7 @@ function* listCauses(schema: StructuralSchema, value: unknown[], field: string, 
     const before = counterparts(keys, old);
     for (const [index, item] of value.entries()) yield* visit(items, item, `${field}[${index}]`, before(item));
   }
-  if (keys !== undefined || schema['x-kubernetes-list-type'] === 'set') {
+  if (keys !== undefined) {
     const seen = new Set<string>();
     for (const [index, item] of value.entries()) {
       const text = canonicalText(identity(keys, item));
@@ -139,31 +124,12 @@ function* listCauses(schema: StructuralSchema, value: unknown[], field: string, 
 }
 
 function* objectCauses(schema: StructuralSchema, value: JsonObject, field: string, old: unknown): Generator<Cause> {
-  const { required, properties, additionalProperties, minProperties, maxProperties } = schema;
+  const { required, properties, additionalProperties } = schema;
   const child = (name: string): string => (field === '' ? name : `${field}.${name}`);
-  const count = Object.keys(value).length;
   const before = isObject(old) ? old : {};
-  if (minProperties !== undefined && count < minProperties) {
-    yield invalidValue(field, count, `${field} in body should have at least ${minProperties} properties`);
-  }
-  if (maxProperties !== undefined && count > maxProperties) yield tooMany(field, count, maxProperties);
   for (const [name, inner] of Object.entries(value)) {
     const own = Object.hasOwn(properties ?? {}, name) ? properties?.[name] : additionalProperties;
     if (typeof own === 'object') yield* visit(own, inner, child(name), ownField(before, name));
   }
   for (const name of required ?? []) if (!Object.hasOwn(value, name)) yield requiredValue(child(name));
-}
-
-/** Validates allOf, anyOf, oneOf and not. Like kube-apiserver, reports one cause each without naming a branch. */
-function* combinedCauses(schema: StructuralSchema, value: unknown, field: string): Generator<Cause> {
-  const holds = (branch: StructuralSchema): boolean => visit(branch, value, field, undefined).next().done === true;
-  const bad = (rule: string): Cause => invalidValue(field, value, `"${field}" must ${rule}`);
-  for (const branch of schema.allOf ?? []) yield* visit(branch, value, field, undefined);
-  if (schema.anyOf !== undefined && !schema.anyOf.some(holds)) yield bad('validate at least one schema (anyOf)');
-  const valid = schema.oneOf?.filter(holds).length ?? 1;
-  if (valid !== 1) {
-    const found = valid === 0 ? 'none valid' : `${valid} valid alternatives`;
-    yield bad(`validate one and only one schema (oneOf). Found ${found}`);
-  }
-  if (schema.not !== undefined && holds(schema.not)) yield bad('not validate the schema (not)');
 }

@@ -14,8 +14,6 @@ export interface Body {
     uid: string;
     resourceVersion: string;
     generation: number;
-    continue: string;
-    remainingItemCount: number;
     labels: Record<string, string>;
     annotations: Record<string, string>;
     finalizers: string[];
@@ -25,7 +23,7 @@ export interface Body {
     creationTimestamp: string;
   };
   spec: JsonObject & { containers: { name: string; image: string }[] };
-  status: JsonObject & { resourceRules: { verbs: string[] }[]; userInfo: { username: string } };
+  status: JsonObject;
   data: JsonObject;
   stringData: JsonObject;
   type: string;

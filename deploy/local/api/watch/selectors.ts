@@ -1,8 +1,16 @@
 import { textAt } from '../describe/column.ts';
 import { badRequest } from '../errors.ts';
 import type { KubeObject } from '../kinds/object.ts';
+import type { ResourceType } from '../kinds/resources.ts';
 
-export type Selector = (object: KubeObject) => boolean;
+type Selector = (object: KubeObject) => boolean;
+
+/** Combines the query's label and field selectors. Throws 400. */
+export function selection(query: URLSearchParams, { selectableFields }: ResourceType): Selector {
+  const byLabel = labelSelector(query.get('labelSelector') ?? '');
+  const byField = fieldSelector(query.get('fieldSelector') ?? '', selectableFields);
+  return (object) => byLabel(object) && byField(object);
+}
 
 const labelKey = String.raw`[A-Za-z0-9](?:[-A-Za-z0-9_./]*[A-Za-z0-9])?`;
 const setTerm = new RegExp(String.raw`^(${labelKey})\s+(in|notin)\s*\(([^()]*)\)$`);

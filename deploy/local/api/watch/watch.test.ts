@@ -2,7 +2,6 @@ import assert from 'node:assert/strict';
 import { startTestServer, type TestServer, widget, widgetsPath } from '../testing/test-server.ts';
 
 const asTable = { Accept: 'application/json;as=Table;v=v1;g=meta.k8s.io,application/json' };
-const asMetadata = { Accept: 'application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io,application/json' };
 
 describe('lists and watches of the embedded API', () => {
   let server: TestServer;
@@ -41,22 +40,13 @@ describe('lists and watches of the embedded API', () => {
       'GET',
       `${widgetsPath}?resourceVersion=${resourceVersion}&resourceVersionMatch=Exact`,
     );
-    assert.equal(exact.code, 410);
+    assert.equal(exact.code, 501);
   });
 
-  it('rejects an expired continue token and offers a new one', async () => {
+  it('ignores the limit of a list, and offers no continue token', async () => {
     for (const name of ['t1', 't2', 't3']) await server.call('POST', widgetsPath, widget(name));
-    const first = await server.call('GET', `${widgetsPath}?limit=1`);
-    assert.equal(first.body.metadata.remainingItemCount, 2);
-    for (let write = 0; write < 60; write += 1) await server.merge(`${widgetsPath}/t1`, { spec: { count: write } });
-    const late = await server.call('GET', `${widgetsPath}?limit=1&continue=${first.body.metadata.continue}`);
-    assert.equal(late.code, 410);
-    const rest = await server.call('GET', `${widgetsPath}?continue=${late.body.metadata.continue}`);
-    assert.deepEqual(
-      rest.body.items.map((item: { metadata: { name: string } }) => item.metadata.name),
-      ['t2', 't3'],
-    );
-    assert.equal((await server.call('GET', `${widgetsPath}?continue=nonsense`)).code, 400);
+    const { body } = await server.call('GET', `${widgetsPath}?limit=1`);
+    assert.deepEqual([body.items.length, Object.keys(body.metadata)], [3, ['resourceVersion']]);
   });
 
   it('sends bookmarks to an idle watch as other kinds change', async () => {
@@ -85,27 +75,11 @@ describe('lists and watches of the embedded API', () => {
     assert.equal(tables[1]?.rows.length, 1);
   });
 
-  it('serves PartialObjectMetadata and rejects unsupported representations', async () => {
-    const { body } = await server.call('GET', widgetsPath, undefined, asMetadata);
-    assert.equal(body.kind, 'PartialObjectMetadataList');
-    assert.ok(body.items.length > 0);
-    assert.ok(body.items.every((item) => item.spec === undefined));
-    const protobuf = await server.call('GET', widgetsPath, undefined, {
-      Accept: 'application/vnd.kubernetes.protobuf',
-    });
-    assert.equal(protobuf.code, 406);
-    const either = await server.call('GET', widgetsPath, undefined, {
-      Accept: 'application/vnd.kubernetes.protobuf,application/json',
-    });
-    assert.equal(either.body.kind, 'WidgetList');
-  });
-
   it('rejects options of a watch that contradict each other', async () => {
     const initial = await server.call('GET', `${widgetsPath}?watch=true&sendInitialEvents=true`);
     assert.equal(initial.code, 422);
     const match = await server.call('GET', `${widgetsPath}?watch=true&resourceVersionMatch=NotOlderThan`);
     assert.equal(match.code, 422);
     assert.equal((await server.call('GET', `${widgetsPath}?watch=true&resourceVersion=x`)).code, 400);
-    assert.equal((await server.call('GET', `${widgetsPath}?limit=-1`)).code, 400);
   });
 });

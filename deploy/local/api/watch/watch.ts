@@ -3,7 +3,7 @@ import { expired, StatusError } from '../errors.ts';
 import { booleanParameter, integerParameter, type ResourceTarget } from '../http/request.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import type { StoreEvent } from '../store.ts';
-import { selection } from './list.ts';
+import { selection } from './selectors.ts';
 
 /** A watch event. */
 export type WatchLine =
@@ -52,7 +52,7 @@ export function planWatch(target: ResourceTarget, query: URLSearchParams): Watch
   const version = integerParameter(query, 'resourceVersion') ?? 0;
   const wantsInitial = initial === null ? version === 0 : booleanParameter(query, 'sendInitialEvents');
   const seconds = integerParameter(query, 'timeoutSeconds') ?? 0;
-  const selected = selection(query, target);
+  const selected = selection(query, target.type);
   const { namespace, name } = target;
   return {
     bookmarks,

@@ -1,12 +1,11 @@
 import { readObject } from '../admission.ts';
 import { type Backend, storeKey } from '../backend.ts';
-import { badRequest, invalid, unsupportedMediaType } from '../errors.ts';
+import { badRequest, invalid, notImplemented } from '../errors.ts';
 import type { WriteRequest } from '../http/request.ts';
 import { isObject, type Json, type JsonObject, type KubeObject } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 import { jsonPatch } from '../patch/json.ts';
 import { mergePatch } from '../patch/merge.ts';
-import { strategicPatch } from '../patch/strategic.ts';
 import { createObject } from './create.ts';
 import { liveObject, updateObject } from './update.ts';
 
@@ -20,9 +19,8 @@ export function patchTypes(type: ResourceType): string[] {
   ];
 }
 
-/** Handles PATCH, except server-side apply. Throws 415 for an unsupported patch type. */
+/** Handles PATCH, except server-side apply. */
 export function patchObject(backend: Backend, request: WriteRequest, mediaType: string, body: Json): KubeObject {
-  if (!patchTypes(request.type).includes(mediaType)) throw unsupportedMediaType(patchTypes(request.type));
   const live = liveObject(backend, request);
   const document = live as unknown as JsonObject;
   const patched = patchDocument(document, mediaType, body);
@@ -34,7 +32,18 @@ export function patchObject(backend: Backend, request: WriteRequest, mediaType: 
 export function patchDocument(document: JsonObject, mediaType: string, body: Json): Json {
   if (mediaType === 'application/json-patch+json') return jsonPatch(document, body);
   if (!isObject(body)) throw badRequest('the body of a merge patch must be one object');
-  return mediaType === 'application/merge-patch+json' ? mergePatch(document, body) : strategicPatch(document, body);
+  if (mediaType !== 'application/merge-patch+json' && isStrategic(body))
+    throw notImplemented('lists are not merged here; use kubectl patch --type merge, or kubectl apply --server-side');
+  return mergePatch(document, body);
+}
+
+/**
+ * kubectl sends a strategic merge patch for any change of a core kind. Without lists and `$` directives, as for the
+ * data of a ConfigMap or Secret, that is a merge patch.
+ */
+function isStrategic(patch: Json): boolean {
+  if (!isObject(patch)) return Array.isArray(patch);
+  return Object.entries(patch).some(([field, value]) => field.startsWith('$') || isStrategic(value));
 }
 
 /** Prepares a patched object for the update. The update is unconditional unless the patch has a resourceVersion. */
