@@ -49,7 +49,6 @@ export class Profiler {
     const overrides: Partial<EagerEngine> = {
       run: (node: Node, inputs) => this.#marked(node.kernel, () => real.run(node, inputs), node.id),
       upload: (...given) => this.#marked('upload', () => real.upload(...given)),
-      uniform: (...given) => this.#marked('uniform', () => real.uniform(...given)),
       send: (...given) => this.#marked('send', () => real.send(...given)),
       read: (handle) => this.#marked('read', () => real.read(handle)),
       update: (...given) => this.#marked(`update by ${given[4].kind}`, () => eager.update(...given)),

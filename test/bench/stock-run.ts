@@ -1,9 +1,9 @@
 import { openBatches } from '../../worker/data/testing/open-batches.ts';
-import { type Tensor, type TensorInfo, tf, type Variable } from '../../worker/engine/tf.ts';
-import { customWasmKernels, runKernel } from '../../worker/engine/tfjs/kernel-table.ts';
+import { registerWasmLike } from '../../worker/engine/capture/capture-backend.ts';
+import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
+import { runKernel } from '../../worker/engine/tfjs/kernels/table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
-import { wasmDevice } from '../../worker/engine/tfjs/shape-backend.ts';
-import { loadWasmModule } from '../../worker/engine/tfjs/wasm-module.ts';
+import { loadWasmModule, WasmDevice } from '../../worker/engine/tfjs/wasm.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
 import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
@@ -60,20 +60,7 @@ let runs = 0;
 async function openBackend(): Promise<{ backend: MeteredWasm; backendName: string }> {
   const backend = new MeteredWasm(await loadWasmModule());
   const backendName = `measured-stock-${(runs += 1)}`;
-  const device = wasmDevice(backend);
-  for (const kernelName of new Set([
-    ...tf.getKernelsForBackend('wasm').map((k) => k.kernelName),
-    ...customWasmKernels,
-  ])) {
-    tf.registerKernel({
-      kernelName,
-      backendName,
-      kernelFunc: ({ inputs, attrs }) => {
-        const named = Array.isArray(inputs) ? { tensors: inputs as TensorInfo[] } : inputs;
-        return runKernel(device, kernelName, named, attrs ?? {});
-      },
-    });
-  }
-  tf.registerBackend(backendName, () => backend);
+  const device = new WasmDevice(backend);
+  registerWasmLike(backendName, backend, (...call) => runKernel(device, ...call));
   return { backend, backendName };
 }

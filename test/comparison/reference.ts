@@ -1,7 +1,7 @@
 import type { CompiledTraining } from '../../worker/compile/build.ts';
-import { withRandom } from '../../worker/engine/random.ts';
+import { override } from '../../worker/engine/override.ts';
 import { type LayersModel, type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { patchNormalizations } from '../../worker/graph/gradients/batch-norm.ts';
+import { patchNormalizations } from '../../worker/graph/gradients/normalization.ts';
 import { regularized } from '../../worker/graph/loss/loss.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { buildModel } from '../../worker/graph/model.ts';
@@ -150,7 +150,8 @@ function withRandomInputs<T>(
     return 0.5;
   };
   try {
-    return withRandom(random, body);
+    using _random = override(Math, { random });
+    return body();
   } finally {
     Reflect.deleteProperty(backend, 'write');
   }

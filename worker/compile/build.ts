@@ -6,7 +6,7 @@ import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
 import type { Engine } from '../engine/engine.ts';
-import { openWasmEngine } from '../engine/tfjs/wasm.ts';
+import { openEngine } from '../engine/open.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
@@ -91,7 +91,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   checkEpochs(program.validation ?? {}, data.samples);
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
   if (shardsWeights(planned.sharding.kind)) engine.compiler?.useCollectives();
-  const countEngine = planned.counts && engine.compiler ? await openWasmEngine() : engine;
+  const countEngine = planned.counts && engine.compiler ? await openEngine('wasm') : engine;
   let initial: TrainingState | undefined;
   return {
     request,

@@ -2,6 +2,18 @@
 export class ByteMeter {
   live = 0;
   peak = 0;
+  /** Bytes by buffer, for callers that know only the buffer when it is freed. */
+  readonly tracked = new Map<object, number>();
+
+  track(buffer: object, bytes: number): void {
+    this.tracked.set(buffer, bytes);
+    this.allocate(bytes);
+  }
+
+  untrack(buffer: object): void {
+    this.release(this.tracked.get(buffer) ?? 0);
+    this.tracked.delete(buffer);
+  }
 
   allocate(bytes: number): void {
     this.live += bytes;

@@ -17,7 +17,7 @@ function calibrate(secondsOf: (bytes: number) => number, maxBytes: number) {
   const allReduce: Partial<DeviceAllReduce> = {
     allocate: (types) => {
       allocatedBytes = 4 * types[0]!.shape[0]!;
-      return types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32', ref: undefined }));
+      return types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32' }));
     },
     start: ({ bucket, elements }) => void ends.set(bucket, (streamSeconds += secondsOf(4 * elements))),
     join: (bucket) => void (joinedSeconds = ends.get(bucket)!),

@@ -5,8 +5,6 @@ import type { Diagnostics } from './diagnostics.ts';
 import type { KernelCall } from './kernel-call.ts';
 import type { EngineSettings } from './settings.ts';
 import type { DType, Handle, HostData } from './tensor.ts';
-import type { Transfer, Transfers } from './transfers.ts';
-import type { Uniform } from './uniform.ts';
 import type { Updates } from './updates.ts';
 
 /** `wasm`, `cpu` and `node` are TensorFlow.js backends. `xla` compiles the step. */
@@ -15,6 +13,16 @@ export type EngineName = 'wasm' | 'cpu' | 'node' | 'xla';
 export type { EngineSettings };
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
+
+/** Identifies a device-to-host copy. 0 means already complete. */
+export type Transfer = number;
+
+/** Asynchronous device-to-host copies. */
+export interface Transfers {
+  arrived(transfer: Transfer): boolean;
+  /** Blocks until the copy completes. */
+  wait(transfer: Transfer): void;
+}
 
 /**
  * Executes kernels on tensors. There is no garbage collection: a tensor lives until {@link Engine.free}, which the
@@ -30,8 +38,6 @@ export interface Engine extends Diagnostics {
   readonly allReduce?: DeviceAllReduce | undefined;
   /** Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`. */
   upload(data: HostData, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
-  /** Creates a uniform random float32 tensor. All engines produce the same values. */
-  uniform(shape: readonly number[], uniform: Uniform): Handle;
   /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[];
   /** Releases a handle. The buffer is freed with its last handle. */
@@ -63,4 +69,11 @@ export class EngineError extends Error {
     this.code = code;
     this.retryable = options.retryable ?? code === 'outOfMemory';
   }
+}
+
+export const outOfMemoryAdvice = 'set a lower memory.budget, lower globalBatchSize, or use more workers';
+
+export function outOfMemory(operation: string, cause: unknown): EngineError {
+  const message = `out of memory while running ${operation}; ${outOfMemoryAdvice}`;
+  return new EngineError('outOfMemory', message, { cause });
 }

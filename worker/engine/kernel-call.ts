@@ -1,6 +1,6 @@
 /** A kernel invocation. Tensors are referenced by their graph value ids. */
 export interface KernelCall {
-  /** Name of a TensorFlow.js kernel or of one in tfjs/fused-kernels. */
+  /** Name of a TensorFlow.js kernel or of one in tfjs/kernels. */
   kernel: string;
   /** Keyed by TensorFlow.js input name, in argument order. */
   inputs: Readonly<Record<string, number | readonly number[]>>;
@@ -8,10 +8,13 @@ export interface KernelCall {
   outputs: readonly number[];
 }
 
-/** Maps each input tensor id of a call, preserving names and lists. */
-export function mapInputs<T>({ inputs }: Pick<KernelCall, 'inputs'>, of: (id: number) => T): Record<string, T | T[]> {
+/** Maps each input tensor of a call, preserving names and lists. */
+export function mapInputs<From, To>(
+  { inputs }: { inputs: Readonly<Record<string, From | readonly From[]>> },
+  of: (tensor: From) => To,
+): Record<string, To | To[]> {
   return Object.fromEntries(
-    Object.entries(inputs).map(([name, ids]) => [name, typeof ids === 'number' ? of(ids) : ids.map(of)]),
+    Object.entries(inputs).map(([name, given]) => [name, Array.isArray(given) ? given.map(of) : of(given as From)]),
   );
 }
 

@@ -1,7 +1,10 @@
+import { env } from '@tensorflow/tfjs-core';
 import { type EagerEngine, type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
-import { openCpuEngine } from './tfjs/cpu.ts';
-import { openNodeEngine } from './tfjs/node.ts';
-import { openWasmEngine } from './tfjs/wasm.ts';
+import { CpuDevice } from './tfjs/cpu.ts';
+import { KernelEngine } from './tfjs/kernel-engine.ts';
+import { MeteredWasm } from './tfjs/metered-wasm.ts';
+import { NodeDevice } from './tfjs/node.ts';
+import { loadWasmModule, WasmDevice } from './tfjs/wasm.ts';
 import { openXlaEngine } from './xla/open.ts';
 
 /** Opens an engine for the calling thread. Throws EngineError `engineMissing` if it is not installed. */
@@ -10,11 +13,12 @@ export function openEngine(name: EngineName, settings?: EngineSettings): Promise
 export async function openEngine(name: EngineName, settings: EngineSettings = hostFloat32): Promise<Engine> {
   switch (name) {
     case 'wasm':
-      return openWasmEngine();
+      return new KernelEngine(new WasmDevice(new MeteredWasm(await loadWasmModule())));
     case 'cpu':
-      return openCpuEngine();
+      env().set('PROD', true);
+      return new KernelEngine(new CpuDevice());
     case 'node':
-      return openNodeEngine(settings.device);
+      return new KernelEngine(new NodeDevice(settings.device));
     case 'xla':
       return openXlaEngine(settings);
   }

@@ -28,24 +28,30 @@ export function generator(...seeds: readonly number[]): () => number {
   return sample;
 }
 
-/** Runs `body` with Math.random replaced by `random`. TensorFlow.js seeds unseeded ops from Math.random. */
-export function withRandom<T>(random: () => number, body: () => T): T {
-  const before = Math.random;
-  Math.random = random;
-  try {
-    return body();
-  } finally {
-    Math.random = before;
+/**
+ * Counter-based uniform random numbers in [min, min + width). Each value depends only on the key and its index, so a
+ * GPU can generate them in any order.
+ */
+export interface Uniform {
+  /** Two 32-bit integers. */
+  key: readonly [number, number];
+  min: number;
+  width: number;
+}
+
+/**
+ * Fills `target` with min + width × u. The 24-bit fraction u hashes the index and key with two rounds of the
+ * MurmurHash3 finalizer (Appleby, 2011).
+ * @param start the index of the first value
+ */
+export function fillUniform({ key: [first, second], min, width }: Uniform, target: Float32Array, start = 0): void {
+  for (let i = 0; i < target.length; i++) {
+    target[i] = min + width * ((mixed(mixed((start + i) ^ first) ^ second) >>> 8) / 2 ** 24);
   }
 }
 
-/** {@link withRandom} for an asynchronous `body`. */
-export async function withRandomAsync<T>(random: () => number, body: () => T | Promise<T>): Promise<T> {
-  const before = Math.random;
-  Math.random = random;
-  try {
-    return await body();
-  } finally {
-    Math.random = before;
-  }
+function mixed(word: number): number {
+  let hash = Math.imul(word ^ (word >>> 16), 0x85ebca6b);
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
+  return hash ^ (hash >>> 16);
 }

@@ -9,8 +9,6 @@ export interface Handle {
   readonly buffer: object;
   readonly shape: readonly number[];
   readonly dtype: DType;
-  /** Private to the engine. */
-  readonly ref: unknown;
 }
 
 export function elementsOf(shape: readonly number[]): number {
@@ -18,11 +16,18 @@ export function elementsOf(shape: readonly number[]): number {
 }
 
 /** Takes a string so that it also accepts TensorFlow.js dtypes. */
-export function bytesPerElement(dtype: string): number {
-  return dtype === 'bool' ? 1 : 4;
+export function bytesOf({ shape, dtype }: { shape: readonly number[]; dtype: string }): number {
+  return elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
 }
 
-export function allFinite(values: HostData): boolean {
+export const hostArrays = { float32: Float32Array, int32: Int32Array, bool: Uint8Array };
+
+/** Converts `data` to the typed array for `dtype`, copying only if necessary. */
+export function ofType(data: HostData, dtype: DType): HostData {
+  return data instanceof hostArrays[dtype] ? data : new hostArrays[dtype](data);
+}
+
+export function allFinite(values: ArrayLike<number>): boolean {
   for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
   return true;
 }

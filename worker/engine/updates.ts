@@ -11,7 +11,7 @@ export interface GradientTransforms {
   clipValue?: number;
   /** Adds l2 × variable to the gradient. */
   l2?: number;
-  /** Multiplies the variable by 1 − learningRate × weightDecay. For LAMB, see `changeOf` in tfjs/optimizer.ts. */
+  /** Multiplies the variable by 1 − learningRate × weightDecay. For LAMB, see `lamb` in tfjs/optimizer.ts. */
   weightDecay?: number;
 }
 

@@ -1,6 +1,5 @@
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
-import { EngineError, type EngineErrorCode, type EngineSettings } from '../engine/engine.ts';
-import { outOfMemoryAdvice } from '../engine/host-data.ts';
+import { EngineError, type EngineErrorCode, type EngineSettings, outOfMemoryAdvice } from '../engine/engine.ts';
 import { GraphError } from '../graph/graph-error.ts';
 import { withLocation } from '../program/error-location.ts';
 import { ConfigurationError, ProgramError, textOf } from '../program/program-error.ts';

@@ -1,41 +1,38 @@
 import { type CaptureBackend, shapeBackends } from '../engine/capture/capture-backend.ts';
-import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
-import { generator, withRandom } from '../engine/random.ts';
+import { override } from '../engine/override.ts';
+import { generator } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
 import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
-import { type Constraint, constraintGraph } from './constraint.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { withEmbeddingSizes } from './embedding-indices.ts';
 import { fuse } from './fuse.ts';
 import { attentionKernel, unfusedAttentionNotes } from './gradients/attention.ts';
-import { patchNormalizations, useBatchNormKernel } from './gradients/batch-norm.ts';
 import { differentiate, type TapeNode } from './gradients/differentiate.ts';
-import { einsumDecomposition } from './gradients/einsum.ts';
+import { einsum } from './gradients/einsum.ts';
 import { useGeluGradient } from './gradients/gelu.ts';
 import { indexing } from './gradients/indexing.ts';
-import { useBroadcastLayerNorm } from './gradients/layer-norm.ts';
-import { operands } from './gradients/operands.ts';
+import { patchNormalizations, useFasterNormalizations } from './gradients/normalization.ts';
 import { ops3d } from './gradients/ops-3d.ts';
-import { withCustomGradFixes, withDecompositions } from './gradients/overrides.ts';
-import { padding } from './gradients/padding.ts';
-import type { Constant, Feed, Graph, Value, ValueId, Variable } from './graph.ts';
+import { decompose, fixCustomGrad } from './gradients/rule.ts';
+import { workarounds } from './gradients/workarounds.ts';
+import type { Constant, Feed, Graph, ValueId, Variable } from './graph.ts';
 import { asGraphError, GraphError } from './graph-error.ts';
-import { addLayerNameToErrors, rejectUntrackedWeights } from './layers.ts';
+import { addLayerNameToErrors, rejectUntrackedWeights, type Weight, weightsOf } from './layers.ts';
 import { meanStatistics } from './loss/builtin-metrics.ts';
 import { finalActivation, scoresOf } from './loss/logits.ts';
 import { fusedLoss, lossTerms, regularized } from './loss/loss.ts';
 import { withOutputMasks } from './loss/masks.ts';
+import { normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
-import { normalizeLoss } from './loss/normalize.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputsOf, weightOrigins } from './model.ts';
 import { prune } from './prune.ts';
-import { type RecordedWeight, Recording } from './recording.ts';
+import { Recording } from './recording.ts';
 
 /** A program's training step as a graph. */
 export interface CapturedTraining {
@@ -60,8 +57,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     const { recording, model, backend } = session;
     const feeds = inputFeeds(session, request);
     const run = forward(session, () => {
-      const { predictions, masks } = predict(session, feeds, true);
-      const objective = objectiveOf(request.program.loss, outputsOf(model, predictions), exampleFor(request, model));
+      const { predictions, masks, objective } = predict(session, request, feeds, true);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
       const normalized = normalizeLoss(recording, lossTerms(objective, fed, { scores, masks }, fusedLoss), feeds.list);
@@ -72,18 +68,18 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     const trainable = recording.weights.filter((weight) => weight.trainable);
     const sources = trainable.map(({ value }) => value);
     // A custom gradient may use ops that not every engine has a kernel for.
-    const gradients = backend.record(recording, () =>
-      withDecompositions({ ...ops3d, ...indexing }, () => differentiate(recording, run.tape, loss, sources)),
-    );
-    const assigned = assignments(model, recording, session.names);
-    const variables = constrained(session, variablesOf(recording.weights, gradients, assigned));
+    const gradients = backend.record(recording, () => {
+      using _kernels = decompose({ ...ops3d, ...indexing });
+      return differentiate(recording, run.tape, loss, sources);
+    });
+    const variables = variablesOf(session, gradients);
     if (!variables.some(({ kind }) => kind === 'trained')) {
       throw new GraphError('noGradient', 'the loss depends on no trainable weight of the model');
     }
     const { objective, scales, counts } = run.result;
-    const graph = finish(session, { variables, feeds: [...feeds.list, ...scales], loss, outputs: [] });
+    const graph = finish(recording, { variables, feeds: [...feeds.list, ...scales], loss, outputs: [] });
     const countGraph =
-      counts && finish(session, { variables: [], feeds: feeds.list, outputs: [recording.valueOf(counts)] });
+      counts && finish(recording, { variables: [], feeds: feeds.list, outputs: [recording.valueOf(counts)] });
     const initial = variables.map(
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
@@ -91,8 +87,6 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     return { graph, initial, described: session.describe(variables), objective, countGraph, notes };
   });
 }
-
-type ForwardRequest<P> = CaptureRequest<P> & { variables: readonly Variable[] };
 
 /** A graph that evaluates a model on one validation batch. */
 export interface EvaluationGraph {
@@ -106,12 +100,15 @@ export interface EvaluationGraph {
  * Traces inference and the metrics in the program's `validation`. Throws {@link GraphError} if a metric does not apply
  * to the model.
  */
-export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<EvaluationGraph> {
+export async function captureEvaluation<P>(
+  request: CaptureRequest<P> & Pick<Graph, 'variables'>,
+): Promise<EvaluationGraph> {
   return capture(request, (session) => {
     const { recording, model } = session;
     const feeds = inputFeeds(session, request);
     const { result } = forward(session, () => {
-      const { predictions, masks, objective, scores } = infer(session, request, feeds);
+      const { predictions, masks, objective } = predict(session, request, feeds, false);
+      const scores = scoresOf(recording, predictions, objective);
       const fed = feedTargets(session, objective, feeds);
       const outputs = outputsOf(model, predictions).map(({ name }, output) => ({
         name,
@@ -132,37 +129,22 @@ export async function captureEvaluation<P>(request: ForwardRequest<P>): Promise<
         ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed }),
       ]);
     });
-    return { graph: inference(session, request, feeds, [result.numbers]), metrics: result.metrics };
+    const variables = request.variables.flatMap((variable) => {
+      const weight = recording.weights.find(({ name }) => name === variable.name);
+      if (weight === undefined) return [];
+      return [{ ...variable, value: weight.value, localGradient: weight.value, layer: weight.layer }];
+    });
+    const graph = finish(recording, { variables, feeds: feeds.list, outputs: [recording.valueOf(result.numbers)] });
+    return { graph, metrics: result.metrics };
   });
-}
-
-function infer<P>(session: Session, request: CaptureRequest<P>, feeds: Feeds) {
-  const { predictions, masks } = predict(session, feeds, false);
-  const objective = objectiveOf(
-    request.program.loss,
-    outputsOf(session.model, predictions),
-    exampleFor(request, session.model),
-  );
-  return { predictions, masks, objective, scores: scoresOf(session.recording, predictions, objective) };
-}
-
-function inference<P>(session: Session, request: ForwardRequest<P>, feeds: Feeds, outputs: readonly Tensor[]): Graph {
-  const { recording } = session;
-  const variables = request.variables.flatMap((variable) => {
-    const weight = recording.weights.find(({ name }) => name === variable.name);
-    if (weight === undefined) return [];
-    return [{ ...variable, value: weight.value, localGradient: weight.value, layer: weight.layer }];
-  });
-  const read = outputs.map((output) => recording.valueOf(output));
-  return finish(session, { variables, feeds: feeds.list, outputs: read });
 }
 
 interface Session {
   model: LayersModel;
   recording: Recording;
   backend: CaptureBackend;
-  /** Maps each tf.layers weight object to its checkpoint name. */
-  names: ReadonlyMap<object, string>;
+  /** By checkpoint name. A reference model may have a second weight of the same name. */
+  weights: ReadonlyMap<string | undefined, readonly Weight[]>;
   seed: number;
   describe: ReturnType<typeof describeModel>;
   attention: FusedAttention | undefined;
@@ -174,25 +156,19 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
   tf.engine().startScope('capture');
   try {
     const model = await buildModel(request);
-    useBatchNormKernel(model);
-    useBroadcastLayerNorm(model);
+    useFasterNormalizations(model);
     useGeluGradient(model);
     patchNormalizations(model);
     addLayerNameToErrors(model);
     const origins = weightOrigins(model);
     checkQuantization(origins, request.fusedAttention === true);
-    const describe = await withoutTfjsWarnings(() => Promise.resolve(describeModel(model, origins)));
-    const names = new Map(
-      (model.weights as unknown as { val: { dataId: object } }[]).map((weight) => [
-        weight,
-        origins.get(weight.val.dataId)?.name ?? '',
-      ]),
-    );
+    const describe = describeModel(model, origins);
+    const weights = Map.groupBy(weightsOf(model), ({ val }) => origins.get(val.dataId)?.name);
     const recording = new Recording(backend, origins);
     const unfusedLayers = new Set<string>();
     const attention = request.fusedAttention ? attentionKernel(unfusedLayers) : undefined;
     try {
-      return body({ model, recording, backend, names, seed: request.seed, describe, attention, unfusedLayers });
+      return body({ model, recording, backend, weights, seed: request.seed, describe, attention, unfusedLayers });
     } finally {
       model.dispose();
     }
@@ -233,7 +209,7 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
   });
 }
 
-const decompositions = { ...ops3d, ...indexing, ...operands, ...padding, ...einsumDecomposition };
+const decompositions = { ...ops3d, ...indexing, ...workarounds, Einsum: einsum };
 
 /** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
 function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
@@ -244,23 +220,18 @@ function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNod
     recording.pendingSeed = source();
     return recording.pendingSeed;
   };
-  const { stackTraceLimit } = Error;
-  return backend.record(recording, () =>
-    withRandom(random, () => {
-      Error.stackTraceLimit = 100; // stack traces must reach through TensorFlow.js to the user's code
-      engine.startTape();
-      try {
-        return {
-          result: withCustomGradFixes(() => withDecompositions(decompositions, body)),
-          tape: engine.state.activeTape,
-        };
-      } finally {
-        Error.stackTraceLimit = stackTraceLimit;
-        engine.endTape();
-        engine.state.activeTape = null as never;
-      }
-    }),
-  );
+  using _random = override(Math, { random });
+  // Stack traces must reach through TensorFlow.js to the user's code.
+  using _traces = override(Error, { stackTraceLimit: 100 });
+  using _gradients = fixCustomGrad();
+  using _kernels = decompose(decompositions);
+  engine.startTape();
+  try {
+    return { result: backend.record(recording, body), tape: engine.state.activeTape };
+  } finally {
+    engine.endTape();
+    engine.state.activeTape = null as never;
+  }
 }
 
 interface TapeEngine {
@@ -270,80 +241,54 @@ interface TapeEngine {
 }
 
 /** Applies the model. Forward nodes recorded afterwards belong to the loss and the metrics. */
-function predict({ model, attention, recording }: Session, { tensors, list }: Feeds, training: boolean) {
+function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, list }: Feeds, training: boolean) {
+  const { model, attention, recording } = session;
   const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
   const apply = () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training });
   const outputs = withOutputMasks(withFusedAttention(attention, apply) as Tensor | Tensor[]);
   recording.isLoss = true;
-  return outputs;
+  const objective = objectiveOf(
+    request.program.loss,
+    outputsOf(model, outputs.predictions),
+    exampleFor(request, model),
+  );
+  return { ...outputs, objective };
 }
 
-/** New values of the weights that the forward pass assigned, such as moving averages, by weight name. */
-function assignments(
-  model: LayersModel,
-  recording: Recording,
-  names: ReadonlyMap<object, string>,
-): Map<string, ValueId> {
-  const assigned = new Map<string, ValueId>();
-  const weights = new Map(recording.weights.map((weight) => [weight.name, weight.read]));
-  for (const weight of model.weights as unknown as { val: { dataId: object } }[]) {
-    const name = names.get(weight) ?? '';
-    const before = weights.get(name);
-    const now = before === undefined ? undefined : recording.valueOf(weight.val);
-    if (now === undefined || now === before) continue;
-    const { dtype } = recording.values[now] as Value;
-    if (dtype !== 'float32') {
-      throw new GraphError('unsupported', `the program assigns the weight ${name}, of ${dtype}; make it float32`);
-    }
-    assigned.set(name, now);
-  }
-  return assigned;
-}
-
-function variablesOf(
-  weights: readonly RecordedWeight[],
-  gradients: ReadonlyMap<ValueId, ValueId>,
-  assigned: ReadonlyMap<string, ValueId>,
-): Variable[] {
+/** The weights that have a gradient, or that the forward pass has assigned, such as moving averages. */
+function variablesOf({ recording, backend, weights }: Session, gradients: ReadonlyMap<ValueId, ValueId>): Variable[] {
   const variables: Variable[] = [];
-  for (const { name, value, shape, layer, trainable } of weights) {
-    const gradient = gradients.get(value);
-    const next = assigned.get(name);
-    if (trainable && next !== undefined) {
-      throw new GraphError(
-        'unsupported',
-        `the program assigns the trainable weight ${name} itself; make it not trainable`,
-      );
+  for (const { name, value, read, shape, layer, trainable } of recording.weights) {
+    const named = weights.get(name) ?? [];
+    const assigned = named.map(({ val }) => recording.valueOf(val)).find((now) => now !== read);
+    const { dtype } = recording.values[assigned ?? value]!;
+    if (dtype !== 'float32')
+      throw new GraphError('unsupported', `the program assigns the weight ${name}, of ${dtype}; make it float32`);
+    if (trainable && assigned !== undefined) {
+      const problem = `the program assigns the trainable weight ${name} itself`;
+      throw new GraphError('unsupported', `${problem}; make it not trainable`);
     }
-    const localGradient = trainable ? gradient : next;
+    const localGradient = trainable ? gradients.get(value) : assigned;
     if (localGradient === undefined) continue;
-    variables.push({
-      index: variables.length,
-      name,
-      value,
-      shape,
-      layer,
-      kind: gradient === undefined ? 'averaged' : 'trained',
-      localGradient,
-    });
+    const kind = trainable ? 'trained' : 'averaged';
+    const variable: Variable = { index: variables.length, name, value, shape, layer, kind, localGradient };
+    const constraint = trainable && named[0]?.constraint;
+    variables.push(constraint ? { ...variable, constraint: constraintGraph(backend, variable, constraint) } : variable);
   }
   return variables;
 }
 
-/** Attaches each trainable variable's weight constraint, if any. */
-function constrained({ model, backend, names }: Session, variables: readonly Variable[]): Variable[] {
-  const layerWeights = model.weights as unknown as { constraint: Constraint | null }[];
-  const constraints = new Map(layerWeights.map((weight) => [names.get(weight), weight.constraint]));
-  return variables.map((variable) => {
-    const constraint = variable.kind === 'trained' ? constraints.get(variable.name) : undefined;
-    return constraint ? { ...variable, constraint: constraintGraph(backend, variable, constraint) } : variable;
-  });
+/** Captures a constraint as a graph that computes the variable's new value from its current one. */
+function constraintGraph(backend: CaptureBackend, variable: Variable, constraint: Weight['constraint'] & {}): Graph {
+  const recording = new Recording(backend, new Map());
+  const weight = recording.feed(variable.shape, 'float32');
+  const allowed = backend.record(recording, () => constraint.apply(weight));
+  const valueIds = { value: recording.valueOf(weight), localGradient: recording.valueOf(allowed) };
+  const variables: Variable[] = [{ ...variable, layer: 1, kind: 'averaged', ...valueIds }];
+  return finish(recording, { variables, feeds: [], outputs: [], layerCount: 1 });
 }
 
-function finish(
-  { recording }: Session,
-  parts: Pick<Graph, 'variables' | 'feeds' | 'outputs'> & { loss?: ValueId },
-): Graph {
+function finish(recording: Recording, parts: Pick<Graph, 'variables' | 'feeds' | 'outputs'> & Partial<Graph>): Graph {
   const owned = new Set(parts.variables.map(({ value }) => value));
   const frozen: Constant[] = recording.weights
     .filter(({ value }) => !owned.has(value))

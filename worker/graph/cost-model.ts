@@ -1,5 +1,5 @@
 import type { Layer } from '../communication/schedule/predict-step.ts';
-import { elementsOf } from '../engine/tensor.ts';
+import { bytesOf, elementsOf } from '../engine/tensor.ts';
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
 /**
@@ -36,7 +36,8 @@ export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
 
 /** The time of a node, in bytes of memory traffic that take as long. */
 export function nodeCost(graph: Graph, node: Node): number {
-  return Math.max(macCount(graph, node) / macsPerByte, bytesOf(graph, node));
+  const bytes = [...inputsOf(node), ...node.outputs].reduce((sum, id) => sum + bytesOf(graph.values[id]!), 0);
+  return Math.max(macCount(graph, node) / macsPerByte, bytes);
 }
 
 /** Multiply-accumulate count of a convolution, a matmul, attention or their gradients. 0 for other nodes. */
@@ -59,11 +60,4 @@ export function macCount(graph: Graph, node: Node): number {
   const filter = inputs['filter'] === undefined ? output : shapeOf(inputs['filter']);
   const channels = (attrs['dataFormat'] === 'NCHW' ? result[1] : result.at(-1)) ?? 1;
   return (elementsOf(result) * elementsOf(filter)) / channels;
-}
-
-function bytesOf(graph: Graph, node: Node): number {
-  return [...inputsOf(node), ...node.outputs].reduce((sum, id) => {
-    const { shape = [], dtype } = graph.values[id] ?? {};
-    return sum + elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
-  }, 0);
 }

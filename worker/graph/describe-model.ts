@@ -1,18 +1,13 @@
+import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
 import { nf4Shape } from '../engine/nf4.ts';
-import type { LayersModel, Tensor } from '../engine/tf.ts';
+import type { LayersModel } from '../engine/tf.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
 import type { Variable } from './graph.ts';
-import { leafLayers } from './layers.ts';
+import { leafLayers, weightsOf } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts } from './reference-model.ts';
 import type { SavedModel, StateTensor } from './saved-model.ts';
 import { deduplicateLayerNames } from './weight-names.ts';
-
-interface LayerWeight {
-  originalName: string;
-  read(): Tensor;
-  val: { dataId: object };
-}
 
 export interface DescribedModel {
   model: SavedModel;
@@ -28,13 +23,14 @@ export function describeModel(
   model: LayersModel,
   origins: ReadonlyMap<object, WeightOrigin>,
 ): (variables: readonly Variable[]) => DescribedModel {
+  using _quiet = muteTfjsWarnings();
   const topology = model.toJSON(undefined, false) as Record<string, unknown>;
   const layersNames = uniqueWeightNames(model, topology);
-  const all = (model.weights as unknown as LayerWeight[]).flatMap((weight) => {
+  const all = weightsOf(model).flatMap((weight) => {
     const { name, isQuantized } = origins.get(weight.val.dataId) ?? {};
     if (name === undefined) return [];
-    const { shape } = weight.read();
-    const data = weight.read().dataSync() as Float32Array;
+    const { shape } = weight.val;
+    const data = weight.val.dataSync() as Float32Array;
     return [
       {
         name,

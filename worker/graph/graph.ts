@@ -53,7 +53,7 @@ export interface Variable {
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
-  /** A graph that reassigns this variable after each update. See constraint.ts. */
+  /** A graph that reassigns this variable after each update. */
   constraint?: Graph | undefined;
 }
 
@@ -112,7 +112,7 @@ export interface Feed {
   numEmbeddings?: number;
 }
 
-/** A scalar that normalizes a loss term by its global count. See loss/normalize.ts. */
+/** A scalar that normalizes a loss term by its global count. See `normalizeLoss`. */
 export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'lossScale';
 }

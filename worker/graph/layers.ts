@@ -1,4 +1,4 @@
-import { type LayersModel, tf, type Variable } from '../engine/tf.ts';
+import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.ts';
 import { GraphError, missingOp } from './graph-error.ts';
 import type { Recording } from './recording.ts';
 
@@ -83,3 +83,13 @@ export function leafLayers(model: LayersModel): Layer[] {
 }
 
 export type Layer = LayersModel['layers'][number];
+
+/** A weight of a layer, with the fields that tf.layers does not declare as public. */
+export interface Weight {
+  originalName: string;
+  val: Variable;
+  /** From `tf.constraints`. It is applied after each update. */
+  constraint: { apply: (weight: Tensor) => Tensor } | null;
+}
+
+export const weightsOf = (layer: Layer) => layer.weights as unknown as Weight[];

@@ -1,5 +1,6 @@
-import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
-import { generator, withRandomAsync } from '../engine/random.ts';
+import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
+import { override } from '../engine/override.ts';
+import { generator } from '../engine/random.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { type LayersModel, tf } from '../engine/tf.ts';
 import { type LargeWeights, withLargeWeights } from '../engine/tfjs/large-weights.ts';
@@ -8,7 +9,7 @@ import { quantizedShapes } from '../program/pretrained.ts';
 import { textOf } from '../program/program-error.ts';
 import { type Example, resizeExample } from './example.ts';
 import { GraphError } from './graph-error.ts';
-import { leafLayers, rejectUnsupportedLayers } from './layers.ts';
+import { leafLayers, rejectUnsupportedLayers, weightsOf } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 import type { WeightOrigin } from './recording.ts';
 import { pretrainedParts, referenceName } from './reference-model.ts';
@@ -47,8 +48,9 @@ export async function buildModel<P>({
   seed,
   largeWeights = 'sampled',
 }: CaptureRequest<P>): Promise<LayersModel> {
-  const build = () => withRandomAsync(generator(seed), () => program.model(tf, parameters));
-  const model = await withoutTfjsWarnings(() => withLargeWeights(largeWeights, build));
+  using _random = override(Math, { random: generator(seed) });
+  using _quiet = muteTfjsWarnings();
+  const model = await withLargeWeights(largeWeights, async () => program.model(tf, parameters));
   if (!(model instanceof tf.LayersModel)) throw notAModel(model);
   if (model.layers.length === 0)
     throw new GraphError('modelFailed', 'the model has no layers; write tf.sequential({ layers: [ … ] })');
@@ -105,11 +107,6 @@ export function outputsOf(model: LayersModel, predictions: readonly { shape: rea
   return predictions.map(({ shape }, index) => ({ name: model.outputNames[index] ?? `output${index}`, shape }));
 }
 
-interface WeightHolder {
-  val: { dataId: object };
-  originalName: string;
-}
-
 /** Maps each weight's current `dataId` to its name and layer. Names do not depend on other models in the process. */
 export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const origins = new Map<object, WeightOrigin>();
@@ -121,7 +118,7 @@ export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const quantized = quantizedShapes(info);
   leaves.forEach((layer, owner) => {
     const prefix = prefixes[owner];
-    for (const weight of layer.weights as unknown as WeightHolder[]) {
+    for (const weight of weightsOf(layer)) {
       const given = `${prefix}/${weight.originalName.split('/').at(-1)}`;
       const name = shared.has(given)
         ? given

@@ -1,5 +1,5 @@
 import { mapInputs } from '../engine/kernel-call.ts';
-import type { Graph, Node, Value, ValueId } from './graph.ts';
+import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
 /**
  * Dead code elimination: removes nodes and values that the loss, the outputs and the local gradients do not depend on.
@@ -16,43 +16,35 @@ export function prune(graph: Graph): Graph {
   for (const node of graph.nodes.toReversed()) {
     if (!node.outputs.some((id) => needed.has(id))) continue;
     kept.push(node);
-    for (const id of [...Object.values(node.inputs).flat(), ...node.outputs]) needed.add(id);
+    for (const id of [...inputsOf(node), ...node.outputs]) needed.add(id);
   }
   for (const value of graph.values) if (needed.has(value.id) && value.aliasOf !== undefined) needed.add(value.aliasOf);
 
   const numbers = new Map<ValueId, ValueId>();
   for (const value of graph.values) if (needed.has(value.id)) numbers.set(value.id, numbers.size);
   const renumbered = (id: ValueId): ValueId => numbers.get(id) as ValueId;
+  const remaining = <T extends { value: ValueId }>(all: readonly T[]) =>
+    all.filter(({ value }) => needed.has(value)).map((each) => ({ ...each, value: renumbered(each.value) }));
   return {
-    values: graph.values.filter(({ id }) => needed.has(id)).map((value) => renumberValue(value, renumbered)),
+    values: graph.values
+      .filter(({ id }) => needed.has(id))
+      .map((value, id) => ({
+        ...value,
+        id,
+        ...(value.aliasOf !== undefined && { aliasOf: renumbered(value.aliasOf) }),
+      })),
     nodes: kept.toReversed().map((node, id) => ({
       ...node,
       id,
       inputs: mapInputs(node, renumbered),
       outputs: node.outputs.map(renumbered),
     })),
-    variables: graph.variables.map((variable) => ({
-      ...variable,
-      value: renumbered(variable.value),
-      localGradient: renumbered(variable.localGradient),
-    })),
-    constants: graph.constants
-      .filter(({ value }) => needed.has(value))
-      .map((constant) => ({ ...constant, value: renumbered(constant.value) })),
-    randomInputs: graph.randomInputs
-      .filter(({ value }) => needed.has(value))
-      .map((randomInput) => ({ ...randomInput, value: renumbered(randomInput.value) })),
-    feeds: graph.feeds.map((feed) => ({ ...feed, value: renumbered(feed.value) })),
+    variables: remaining(graph.variables).map((each) => ({ ...each, localGradient: renumbered(each.localGradient) })),
+    constants: remaining(graph.constants),
+    randomInputs: remaining(graph.randomInputs),
+    feeds: remaining(graph.feeds),
     ...(graph.loss !== undefined && { loss: renumbered(graph.loss) }),
     outputs: graph.outputs.map(renumbered),
     layerCount: graph.layerCount,
-  };
-}
-
-function renumberValue(value: Value, renumbered: (id: ValueId) => ValueId): Value {
-  return {
-    ...value,
-    id: renumbered(value.id),
-    ...(value.aliasOf !== undefined && { aliasOf: renumbered(value.aliasOf) }),
   };
 }

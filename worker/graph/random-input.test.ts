@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { generator, withRandom } from '../engine/random.ts';
+import { generator } from '../engine/random.ts';
 import { sampleInto } from './random-input.ts';
 
 const at = { seed: 1, step: 2, rank: 3 };
@@ -34,20 +34,5 @@ describe('generator', () => {
     const firsts = [[1], [2], [1, 0], [0, 1], [1, 2], [2, 1], [2 ** 32 + 1]].map((seeds) => generator(...seeds)());
     assert.equal(new Set(firsts).size, firsts.length);
     assert.equal(generator(1, 2)(), generator(1, 2)());
-  });
-});
-
-describe('withRandom', () => {
-  it('restores Math.random, even if the body throws', () => {
-    const before = Math.random;
-    assert.equal(
-      withRandom(
-        () => 0.5,
-        () => Math.random(),
-      ),
-      0.5,
-    );
-    assert.throws(() => withRandom(before, () => assert.fail('no')));
-    assert.equal(Math.random, before);
   });
 });

@@ -1,5 +1,4 @@
-import { generator } from '../engine/random.ts';
-import { fillUniform, type Uniform } from '../engine/uniform.ts';
+import { fillUniform, generator, type Uniform } from '../engine/random.ts';
 import type { RandomInput } from './graph.ts';
 
 type RandomKey = { seed: number; step: number; rank: number };
@@ -19,19 +18,12 @@ export function uniformOf({ distribution }: RandomInput, index: number, at: Rand
  */
 export function sampleInto(input: RandomInput, index: number, at: RandomKey, target: Float32Array): void {
   const { distribution } = input;
+  if (distribution.kind === 'uniform') return fillUniform(uniformOf(input, index, at)!, target);
   const random = generator(at.seed, at.step, at.rank, index);
-  switch (distribution.kind) {
-    case 'uniform':
-      return fillUniform(uniformOf(input, index, at) as Uniform, target);
-    case 'normal':
-      for (let i = 0; i < target.length; i += 2) {
-        const radius = Math.sqrt(-2 * Math.log(1 - random())) * distribution.stddev;
-        const angle = 2 * Math.PI * random();
-        target[i] = distribution.mean + radius * Math.cos(angle);
-        if (i + 1 < target.length) target[i + 1] = distribution.mean + radius * Math.sin(angle);
-      }
-      return;
-    default:
-      throw new TypeError(`unknown distribution ${JSON.stringify(distribution satisfies never)}`);
+  for (let i = 0; i < target.length; i += 2) {
+    const radius = Math.sqrt(-2 * Math.log(1 - random())) * distribution.stddev;
+    const angle = 2 * Math.PI * random();
+    target[i] = distribution.mean + radius * Math.cos(angle);
+    if (i + 1 < target.length) target[i + 1] = distribution.mean + radius * Math.sin(angle);
   }
 }

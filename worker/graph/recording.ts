@@ -1,14 +1,15 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
+import { type KernelAttrs, mapInputs } from '../engine/kernel-call.ts';
 import { nf4Shape } from '../engine/nf4.ts';
-import type { DType, HostData } from '../engine/tensor.ts';
+import { bytesOf, type DType, type HostData, hostArrays } from '../engine/tensor.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
+import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
-import type { Constant, Node, Role, Value, ValueId } from './graph.ts';
+import { type Constant, inputsOf, type Node, type Role, rootOf, type Value, type ValueId } from './graph.ts';
 import { GraphError } from './graph-error.ts';
 import { conversionFor, indexInputs } from './type-promotion.ts';
 
-type Inputs = Readonly<Record<string, TensorInfo | readonly TensorInfo[] | undefined>>;
-type Attrs = Readonly<Record<string, unknown>>;
+type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;
 
 /** The name and layer of a weight. */
 export interface WeightOrigin {
@@ -96,10 +97,6 @@ export class Recording implements Recorder {
     return this.ids.has(dataId) && !this.origins.has(dataId);
   }
 
-  root(id: ValueId): ValueId {
-    return this.values[id]?.aliasOf ?? id;
-  }
-
   /** An error whose stack trace points to the code that computed the value. */
   stackOf(id: ValueId): Error | undefined {
     return this.stacks[id];
@@ -169,15 +166,8 @@ export class Recording implements Recorder {
   }
 
   private addConstant(values: HostData, shape: readonly number[], dtype: DType): ValueId {
-    const first = values[0];
-    const array =
-      dtype === 'float32'
-        ? Float32Array.from(values)
-        : dtype === 'int32'
-          ? Int32Array.from(values)
-          : Uint8Array.from(values);
-    const uniform = first !== undefined && array.every((value) => value === array[0]);
-    if (uniform && array.length > 16) return this.addFill(shape, dtype, array[0] as number);
+    const array = hostArrays[dtype].from(values);
+    if (array.length > 16 && array.every((value) => value === array[0])) return this.addFill(shape, dtype, array[0]!);
     const key = shape.length === 0 ? `${dtype} ${String(array[0])}` : undefined;
     const known = key === undefined ? undefined : this.scalars.get(key);
     if (known !== undefined) return known;
@@ -198,7 +188,7 @@ export class Recording implements Recorder {
     const id = this.ids.get(dataId);
     const constant = this.constants.find(({ value }) => value === id);
     if (constant !== undefined) return constant.data;
-    const kernel = id === undefined ? undefined : this.producers[this.root(id)]?.kernel;
+    const kernel = id === undefined ? undefined : this.producers[rootOf(this, id)]?.kernel;
     const what = kernel === undefined ? 'a weight or the batch' : `the result of ${kernel}`;
     throw new GraphError(
       'dataDependent',
@@ -206,62 +196,46 @@ export class Recording implements Recorder {
     );
   }
 
-  kernel(name: string, inputs: Inputs, attrs: Attrs): TensorInfo | TensorInfo[] {
+  kernel(name: string, given: KernelInputs, attrs: KernelAttrs): KernelOutputs {
+    const inputs = withoutNulls(given) as Operands;
     // Dense layers on sequences and the gradient of an embedding transpose by the identity, which would copy weights.
     if (name === 'Transpose' && (attrs['perm'] as number[]).every((axis, at) => axis === at))
       return this.call('Identity', inputs, {});
-    const operands = Object.entries(inputs).flatMap(([key, given]) => (indexInputs.has(key) ? [] : (given ?? [])));
-    const conversion = conversionFor(
-      name,
-      operands.map(({ dtype }) => dtype as DType),
-    );
+    const operands = Object.fromEntries(Object.entries(inputs).filter(([key]) => !indexInputs.has(key)));
+    const dtypes = Object.values(operands).flatMap((tensors) => [tensors].flat().map(({ dtype }) => dtype as DType));
+    const conversion = conversionFor(name, dtypes);
     if (conversion === undefined) return this.call(name, inputs, attrs);
-    const convert = (tensor: TensorInfo) => this.cast(tensor, conversion.inputs);
-    const converted = Object.entries(inputs).map(([key, given]) => {
-      if (given === undefined || given === null || indexInputs.has(key)) return [key, given];
-      return [key, Array.isArray(given) ? given.map(convert) : convert(given as TensorInfo)];
-    });
-    const result = this.call(name, Object.fromEntries(converted) as Inputs, attrs);
+    const converted = mapInputs({ inputs: operands }, (tensor: TensorInfo) => this.cast(tensor, conversion.inputs));
+    const result = this.call(name, { ...inputs, ...converted }, attrs);
     return conversion.result === undefined ? result : this.cast(result as TensorInfo, conversion.result);
   }
 
-  private call(name: string, inputs: Inputs, attrs: Attrs): TensorInfo | TensorInfo[] {
+  private call(name: string, inputs: Operands, attrs: KernelAttrs): KernelOutputs {
     if (dataDependent.has(name)) {
       throw new GraphError(
         'dataDependent',
         `the graph depends on data: the shape of what ${name} returns is known only when it has run; write the model without it`,
       );
     }
-    const ids: Record<string, ValueId | ValueId[]> = {};
-    for (const [key, tensor] of Object.entries(inputs)) {
-      if (tensor === undefined || tensor === null) continue;
-      ids[key] = Array.isArray(tensor)
-        ? tensor.map((t: TensorInfo) => this.valueOf(t))
-        : this.valueOf(tensor as TensorInfo);
-    }
+    const ids = mapInputs({ inputs }, (tensor: TensorInfo) => this.valueOf(tensor));
     const result = this.backend.shapesOf(name, inputs, attrs);
     const infos = Array.isArray(result) ? result : [result];
     const only = infos[0] as TensorInfo;
-    const shared = Object.entries(ids).find(([key]) =>
-      [inputs[key]].flat().some((tensor) => (tensor as TensorInfo).dataId === only.dataId),
-    );
+    const shared = Object.values(inputs)
+      .flat()
+      .find(({ dataId }) => dataId === only.dataId);
     if (shared !== undefined) {
-      const alias = this.alias([shared[1]].flat()[0] as ValueId, only);
+      const alias = this.alias(this.valueOf(shared), only);
       return Array.isArray(result) ? [alias] : alias;
     }
     if (name === 'ZerosLike' || name === 'OnesLike') {
       this.ids.set(only.dataId, this.addFill(only.shape, supported(only.dtype, name), name === 'OnesLike' ? 1 : 0));
       return only;
     }
-    const layer = Math.max(
-      0,
-      ...Object.values(ids)
-        .flat()
-        .map((id) => this.layers[id] ?? 0),
-    );
+    const layer = Math.max(0, ...inputsOf({ inputs: ids }).map((id) => this.layerOf(id)));
     const outputs = infos.map((info) => this.addValue(info.shape, supported(info.dtype, name), layer));
     infos.forEach((info, index) => this.ids.set(info.dataId, outputs[index] as ValueId));
-    this.addNode(name, ids, clean(attrs), outputs);
+    this.addNode(name, ids, withoutNulls(attrs), outputs);
     return result;
   }
 
@@ -274,9 +248,8 @@ export class Recording implements Recorder {
    */
   private alias(id: ValueId, info: TensorInfo): TensorInfo {
     const known = this.values[id] as Value;
-    if (known.shape.length === info.shape.length && known.shape.every((size, axis) => size === info.shape[axis]))
-      return info;
-    const source = this.root(id);
+    if (known.shape.join() === info.shape.join()) return info;
+    const source = rootOf(this, id);
     const output = this.addValue(info.shape, known.dtype, this.layerOf(id), source);
     this.addNode('Reshape', { x: source }, { shape: [...info.shape] }, [output]);
     const view = this.backend.makeOutput([...info.shape], info.dtype);
@@ -286,19 +259,13 @@ export class Recording implements Recorder {
 
   private addValue(shape: readonly number[], dtype: DType, layer: number, aliasOf?: ValueId): ValueId {
     const id = this.values.length;
-    const bytes = shape.reduce((product, size) => product * size, dtype === 'bool' ? 1 : 4);
-    this.values.push({
-      id,
-      shape: [...shape],
-      dtype,
-      bytes: aliasOf === undefined ? bytes : 0,
-      ...(aliasOf !== undefined && { aliasOf }),
-    });
+    const storage = aliasOf === undefined ? { bytes: bytesOf({ shape, dtype }) } : { bytes: 0, aliasOf };
+    this.values.push({ id, shape: [...shape], dtype, ...storage });
     this.layers.push(layer);
     return id;
   }
 
-  private addNode(kernel: string, inputs: Node['inputs'], attrs: Attrs, outputs: ValueId[]): void {
+  private addNode(kernel: string, inputs: Node['inputs'], attrs: KernelAttrs, outputs: ValueId[]): void {
     const layer = this.backwardLayer ?? Math.max(1, ...outputs.map((id) => this.layers[id] ?? 0));
     const node: Node = { id: this.nodes.length, kernel, inputs, attrs, outputs, layer, role: this.role };
     if (this.isLoss) node.isLoss = true;
@@ -316,6 +283,7 @@ function supported(dtype: string, what: string): DType {
   throw new GraphError('unsupported', `${what} has dtype ${dtype}; only float32, int32 and bool are supported`);
 }
 
-function clean(attrs: Attrs): Attrs {
+/** TensorFlow.js passes optional inputs and attributes as null or undefined. */
+function withoutNulls(attrs: KernelAttrs): KernelAttrs {
   return Object.fromEntries(Object.entries(attrs).filter(([, value]) => value !== undefined && value !== null));
 }

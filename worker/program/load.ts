@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { z } from 'zod';
-import { withoutTfjsWarnings } from '../engine/capture/quiet.ts';
+import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
 import { applyNetworkSettings } from '../io/network.ts';
 import { lossSchema } from './check-loss.ts';
 import { validationSchema } from './check-validation.ts';
@@ -73,7 +73,8 @@ export async function loadBuiltin(name: BuiltinName): Promise<TrainingProgram> {
 async function importDefault(file: string, problems: string[]): Promise<unknown> {
   let namespace: { default?: unknown };
   try {
-    namespace = (await withoutTfjsWarnings(() => import(pathToFileURL(file).href))) as { default?: unknown };
+    using _quiet = muteTfjsWarnings();
+    namespace = (await import(pathToFileURL(file).href)) as { default?: unknown };
   } catch (error) {
     throw importFailure(file, error);
   }

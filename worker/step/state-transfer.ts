@@ -1,7 +1,6 @@
 import { shardElements } from '../communication/schedule/sharding.ts';
-import type { Engine } from '../engine/engine.ts';
+import type { Engine, Transfer } from '../engine/engine.ts';
 import { elementsOf, type Handle } from '../engine/tensor.ts';
-import type { Transfer } from '../engine/transfers.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 
 /** A tensor of the state as an engine holds it. A shard is flat, and padded with zeros to the length of the first. */

@@ -1,6 +1,5 @@
-import type { Engine } from '../engine/engine.ts';
+import type { Engine, Transfer } from '../engine/engine.ts';
 import type { Handle, HostData } from '../engine/tensor.ts';
-import type { Transfer } from '../engine/transfers.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Ledger } from '../memory/ledger.ts';
 import type { GradientReducer } from './gradient-reducer.ts';

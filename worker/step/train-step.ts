@@ -116,12 +116,8 @@ function randomKeys({ graph, seed, rank }: StepContext, randomInputs: readonly n
 }
 
 function sampleRandomInput(context: StepContext, id: number, index: number, step: number): void {
-  const { graph, engine, ledger, seed, rank } = context;
-  const { shape } = graph.values[id] as Value;
-  const randomInput = graph.randomInputs[index] as RandomInput;
-  const uniform = uniformOf(randomInput, index, { seed, step, rank });
-  if (uniform !== undefined) return ledger.hold(id, engine.uniform(shape, uniform));
-  const numbers = new Float32Array(elementsOf(shape));
-  sampleInto(randomInput, index, { seed, step, rank }, numbers);
+  const { graph, seed, rank } = context;
+  const numbers = new Float32Array(elementsOf(graph.values[id]!.shape));
+  sampleInto(graph.randomInputs[index]!, index, { seed, step, rank }, numbers);
   upload(context, id, numbers);
 }

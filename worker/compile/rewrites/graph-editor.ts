@@ -1,5 +1,5 @@
 import type { KernelCall } from '../../engine/kernel-call.ts';
-import { bytesPerElement, type DType, elementsOf } from '../../engine/tensor.ts';
+import { bytesOf, type DType } from '../../engine/tensor.ts';
 import type { Graph, Node, Value, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
@@ -50,7 +50,7 @@ export class GraphEditor {
   /** Adds a value that no node produces. */
   input(shape: readonly number[], dtype: DType = 'float32'): ValueId {
     const id = this.#values.length;
-    this.#values.push({ id, shape, dtype, bytes: elementsOf(shape) * bytesPerElement(dtype) });
+    this.#values.push({ id, shape, dtype, bytes: bytesOf({ shape, dtype }) });
     return id;
   }
 

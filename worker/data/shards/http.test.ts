@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { text } from 'node:stream/consumers';
-import { withRandomAsync } from '../../engine/random.ts';
+import { override } from '../../engine/override.ts';
 import { failureOf } from '../../errors/classify.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { HttpFile, type RetryPolicy } from './http.ts';
@@ -57,13 +57,8 @@ describe('HttpFile', () => {
   it('leaves the seeded Math.random of a model function alone when it retries', async () => {
     server.faults.push((response) => response.writeHead(503).end());
     const file = new HttpFile(new URL(server.url('a')), { warn() {} });
-    assert.equal(
-      await withRandomAsync(
-        () => assert.fail('the seeded generator was advanced'),
-        () => file.size(),
-      ),
-      10,
-    );
+    using _random = override(Math, { random: () => assert.fail('the seeded generator was advanced') });
+    assert.equal(await file.size(), 10);
   });
 
   it('does not retry a missing file', async () => {

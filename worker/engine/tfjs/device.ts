@@ -1,42 +1,77 @@
-import type { KernelBackend, TensorInfo } from '@tensorflow/tfjs-core';
+import { getKernel, type KernelBackend, type NamedAttrMap, type TensorInfo } from '@tensorflow/tfjs-core';
 import type { ByteMeter } from '../byte-meter.ts';
-import type { DType, HostData } from '../tensor.ts';
+import { EngineError } from '../engine.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import { type DType, elementsOf, type HostData, hostArrays } from '../tensor.ts';
 
 export type KernelInputs = Readonly<Record<string, TensorInfo | readonly TensorInfo[] | undefined>>;
+export type KernelOutputs = TensorInfo | TensorInfo[];
+
+/** A kernel's input tensors by name. */
+export type Inputs<Required extends string, Optional extends string = never> = Record<Required, TensorInfo> &
+  Partial<Record<Optional, TensorInfo>>;
+
+/**
+ * Custom kernels by name. Each declares the types of its own inputs and attributes, and returns new tensors or an
+ * alias. It must not modify its inputs, and must release its temporaries.
+ */
+export type Kernels<On = Device> = Readonly<Record<string, (device: On, inputs: never, attrs: never) => KernelOutputs>>;
 
 /** The custom kernels' interface to a TensorFlow.js backend, with byte accounting and zero-copy buffer access. */
-export interface Device {
-  readonly name: 'wasm' | 'cpu' | 'node';
-  readonly backend: KernelBackend;
-  readonly meter: ByteMeter;
+export abstract class Device {
+  abstract readonly name: 'wasm' | 'cpu' | 'node';
+  abstract readonly backend: KernelBackend;
+  abstract readonly meter: ByteMeter;
   /** False in a dry run: kernels allocate as usual, but must not read or write tensor data. */
-  readonly computes: boolean;
-  /** Allocates a buffer, which is uninitialized unless `values` is given. */
-  allocate(shape: readonly number[], dtype: DType, values?: HostData): TensorInfo;
-  /** Returns a zero-copy view, valid until the next allocation. */
-  view(info: TensorInfo): HostData;
-  /** Undefined if the backend does not expose addresses. */
-  addressOf(info: TensorInfo): number | undefined;
-  /** Adds a reference to the buffer. */
-  retain(info: TensorInfo): void;
-  /** Drops a reference, and frees the buffer if it was the last. */
-  release(info: TensorInfo): void;
-  /** Runs `body` with a zero-copy slice that starts at element `start`. */
-  withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T;
-  /**
-   * Runs `body` with a tensor that is safe as the right operand of a matmul. XNNPACK caches packed right operands by
-   * tensor id and ignores reshapes, so a reshaped tensor gets a temporary id.
-   */
-  withMatmulOperand<T>(info: TensorInfo, body: (factor: TensorInfo) => T): T;
-  /** Invalidates the backend's caches for a buffer. Call this after writing to it in place. */
-  invalidate(info: TensorInfo): void;
-  /** Converts the inputs and calls a TensorFlow.js kernel. Only needed if the backend expects another input type. */
-  adaptInputs?<T>(inputs: KernelInputs, kernel: (inputs: KernelInputs) => T): T;
-}
+  readonly computes: boolean = true;
+  /** Absent if the backend does not expose addresses. */
+  addressOf?(info: TensorInfo): number;
+  /** Invalidates the backend's caches for a buffer, if it has any. Call this after writing to the buffer in place. */
+  invalidate?(info: TensorInfo): void;
 
-/** {@link Device.view} of a float32 tensor. */
-export function floats(device: Device, info: TensorInfo): Float32Array {
-  return device.view(info) as Float32Array;
+  /** Returns a zero-copy view, valid until the next allocation. */
+  abstract view(info: TensorInfo): HostData;
+
+  /** Runs `body` on a device whose tensors are counted separately and then discarded. It is a dry run if possible. */
+  abstract withScratch<T>(body: (device: Device) => T): T;
+
+  /** Allocates a buffer, which may be uninitialized unless `values` is given. */
+  allocate(shape: readonly number[], dtype: DType = 'float32', values?: HostData): TensorInfo {
+    const data = values?.slice() ?? new hostArrays[dtype](elementsOf(shape));
+    return { dataId: this.backend.write(data, [...shape], dtype), shape: [...shape], dtype };
+  }
+
+  /** Allocates a tensor and, unless this is a dry run, calls `write`, which must set every element and not allocate. */
+  compute(shape: readonly number[], write: (target: HostData) => void, dtype = 'float32'): TensorInfo {
+    const out = this.allocate(shape, dtype as DType);
+    if (this.computes) write(this.view(out));
+    return out;
+  }
+
+  /** {@link view} of a float32 tensor. */
+  floats(info: TensorInfo): Float32Array {
+    return this.view(info) as Float32Array;
+  }
+
+  /** Adds a reference to the buffer. */
+  alias(info: TensorInfo, shape: readonly number[] = info.shape): TensorInfo {
+    this.backend.incRef(info.dataId);
+    return reshaped(info, shape);
+  }
+
+  /** Drops a reference to each buffer, and frees it if that was the last. */
+  release(...infos: TensorInfo[]): void {
+    for (const { dataId } of infos) this.backend.disposeData(dataId);
+  }
+
+  /** Runs TensorFlow.js's own kernel. Throws EngineError `kernelMissing`. */
+  runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs, backendName: string = this.name): KernelOutputs {
+    const stock = getKernel(name, backendName);
+    if (stock === undefined)
+      throw new EngineError('kernelMissing', `the ${this.name} engine has no ${name}; write the model without it`);
+    const passed = (inputs['tensors'] ?? inputs) as never;
+    return stock.kernelFunc({ inputs: passed, attrs: attrs as NamedAttrMap, backend: this.backend });
+  }
 }
 
 /** Returns a view with a different shape, without adding a reference. */

@@ -1,76 +1,60 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
 import type { AddressRange } from '../diagnostics.ts';
-import { type Engine, EngineError, type EngineName } from '../engine.ts';
-import { attempt, ofType } from '../host-data.ts';
+import { type EagerEngine, EngineError, type EngineName, outOfMemory, type Transfer } from '../engine.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
-import type { DType, Handle, HostData } from '../tensor.ts';
-import { bytesPerElement, elementsOf } from '../tensor.ts';
-import type { Transfer } from '../transfers.ts';
-import { fillUniform, type Uniform } from '../uniform.ts';
+import { bytesOf, type DType, elementsOf, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../updates.ts';
-import { type Device, floats } from './device.ts';
-import { runKernel } from './kernel-table.ts';
-import { Norms } from './norms.ts';
-import { applyMean, applyUpdate } from './optimizer.ts';
+import type { Device } from './device.ts';
+import { runKernel } from './kernels/table.ts';
+import { applyMean, applyUpdate, Norms } from './optimizer.ts';
 
-type Inputs = Readonly<Record<string, Handle | readonly Handle[]>>;
-
-/**
- * An {@link Engine} that calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a
- * tape.
- */
-export class KernelEngine implements Engine {
+/** Calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a tape. */
+export class KernelEngine implements EagerEngine {
   readonly name: EngineName;
-  private readonly device: Device;
-  private readonly measure: (body: (device: Device) => void) => void;
-  private readonly clock: () => number;
-  private marks: number[] = [];
-  private readonly norms = new Norms();
+  readonly #device: Device;
+  readonly #norms = new Norms();
+  #marks: number[] = [];
 
-  /**
-   * @param measure runs `body` on a scratch device for {@link runBytes}, as a dry run if possible
-   * @param clock monotonic milliseconds
-   */
-  constructor(device: Device, measure: (body: (device: Device) => void) => void, clock: () => number) {
+  constructor(device: Device) {
     this.name = device.name;
-    this.device = device;
-    this.measure = measure;
-    this.clock = clock;
+    this.#device = device;
   }
 
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle {
     if (data.length !== elementsOf(shape)) {
-      throw new EngineError(
-        'kernelFailed',
-        `${data.length} elements do not match a tensor of shape [${shape.join(', ')}]`,
-      );
+      const expected = `a tensor of shape [${shape.join(', ')}]`;
+      throw new EngineError('kernelFailed', `${data.length} elements do not match ${expected}`);
     }
-    return attempt('upload', () => handleOf(this.device.allocate(shape, dtype, ofType(data, dtype))));
+    return attempt('upload', () => handleOf(this.#device.allocate(shape, dtype, ofType(data, dtype))));
   }
 
-  uniform(shape: readonly number[], uniform: Uniform): Handle {
-    const handle = attempt('uniform', () => handleOf(this.device.allocate(shape, 'float32')));
-    fillUniform(uniform, floats(this.device, infoOf(handle)));
-    return handle;
+  run({ kernel, attrs }: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[] {
+    const infos = mapInputs({ inputs }, infoOf);
+    return attempt(kernel, () => [runKernel(this.#device, kernel, infos, attrs)].flat().map(handleOf));
   }
 
-  run(node: KernelCall, inputs: Inputs): Handle[] {
-    return attempt(node.kernel, () =>
-      [runKernel(this.device, node.kernel, infosOf(inputs), node.attrs)].flat().map(handleOf),
-    );
+  runBytes(call: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
+    return this.#device.withScratch((device) => {
+      const inputs = mapInputs(call, (id) => device.allocate(shapes(id).shape, shapes(id).dtype));
+      const before = device.meter.live;
+      attempt(call.kernel, () => runKernel(device, call.kernel, inputs, call.attrs));
+      return device.meter.peak - before;
+    });
   }
 
   free(handle: Handle): void {
-    this.device.release(infoOf(handle));
+    this.#device.release(infoOf(handle));
   }
 
   read(handle: Handle): HostData {
-    return this.device.view(infoOf(handle)).slice();
+    return this.#device.view(infoOf(handle)).slice();
   }
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
-    checkSliceBounds(handle, first, target.length);
-    target.set(this.partOf(handle, first, target.length));
+    const { length } = target;
+    if (handle.dtype !== 'float32' || first < 0 || first + length > elementsOf(handle.shape))
+      throw new EngineError('kernelFailed', `cannot read ${length} float32 elements at offset ${first} of this tensor`);
+    target.set(this.#partOf(handle, first, target));
     return 0;
   }
 
@@ -82,19 +66,16 @@ export class KernelEngine implements Engine {
     step: OptimizerStep,
     first = 0,
   ): boolean {
-    const numbers = this.numbersOf(reduced);
-    const views = slots.map((slot) => this.partOf(slot, first, numbers.length));
-    const target = this.partOf(variable, first, numbers.length);
-    const finite = applyUpdate(target, views, numbers, scale, step, this.norms);
-    this.device.invalidate(infoOf(variable));
-    return finite;
+    const numbers = this.#numbersOf(reduced);
+    const partOf = (handle: Handle) => this.#partOf(handle, first, numbers);
+    this.#device.invalidate?.(infoOf(variable));
+    return applyUpdate(partOf(variable), slots.map(partOf), numbers, scale, step, this.#norms);
   }
 
   average(variable: Handle, reduced: ReducedGradient, scale: number, first = 0): boolean {
-    const numbers = this.numbersOf(reduced);
-    const finite = applyMean(this.partOf(variable, first, numbers.length), numbers, scale);
-    this.device.invalidate(infoOf(variable));
-    return finite;
+    const numbers = this.#numbersOf(reduced);
+    this.#device.invalidate?.(infoOf(variable));
+    return applyMean(this.#partOf(variable, first, numbers), numbers, scale);
   }
 
   deviceMemory(): undefined {
@@ -102,90 +83,66 @@ export class KernelEngine implements Engine {
   }
 
   addressRangeOf(handle: Handle): AddressRange | undefined {
-    const address = this.device.addressOf(infoOf(handle));
-    return address === undefined
-      ? undefined
-      : { address, bytes: elementsOf(handle.shape) * bytesPerElement(handle.dtype) };
+    const address = this.#device.addressOf?.(infoOf(handle));
+    return address === undefined ? undefined : { address, bytes: bytesOf(handle) };
   }
 
   liveBytes(): number {
-    return this.device.meter.live;
+    return this.#device.meter.live;
   }
 
   peakBytes(): number {
-    return this.device.meter.peak;
+    return this.#device.meter.peak;
   }
 
   resetPeak(): void {
-    this.device.meter.peak = this.device.meter.live;
+    this.#device.meter.peak = this.#device.meter.live;
   }
 
   mark(): number {
-    return this.marks.push(this.clock()) - 1;
+    return this.#marks.push(performance.now()) - 1;
   }
 
   between(from: number, to: number): number {
-    const [start, end] = [this.marks[from], this.marks[to]];
+    const [start, end] = [this.#marks[from], this.#marks[to]];
     if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
     return end - start;
   }
 
   clearMarks(): void {
-    this.marks = [];
-  }
-
-  runBytes(node: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
-    let bytes = 0;
-    this.measure((device) => {
-      const allocated = new Map<number, TensorInfo>();
-      const infoFor = (id: number): TensorInfo => {
-        const known = allocated.get(id);
-        if (known !== undefined) return known;
-        const { shape, dtype } = shapes(id);
-        const info = device.allocate(shape, dtype);
-        allocated.set(id, info);
-        return info;
-      };
-      const inputs = mapInputs(node, infoFor);
-      const before = device.meter.live;
-      device.meter.peak = before;
-      attempt(node.kernel, () => runKernel(device, node.kernel, inputs, node.attrs));
-      bytes = device.meter.peak - before;
-    });
-    return bytes;
-  }
-
-  private numbersOf(reduced: ReducedGradient): Float32Array {
-    return reduced instanceof Float32Array ? reduced : floats(this.device, infoOf(reduced));
-  }
-
-  private partOf(handle: Handle, first: number, length: number): Float32Array {
-    return floats(this.device, infoOf(handle)).subarray(first, first + length);
+    this.#marks = [];
   }
 
   dispose(): void {
     // Nothing to release: buffers are freed with their last handle, and the backend is shared by the process.
   }
-}
 
-function handleOf(info: TensorInfo): Handle {
-  return { buffer: info.dataId, shape: info.shape, dtype: info.dtype as DType, ref: info };
-}
-
-function infoOf(handle: Handle): TensorInfo {
-  return handle.ref as TensorInfo;
-}
-
-function infosOf(inputs: Inputs): Record<string, TensorInfo | TensorInfo[]> {
-  const infos: Record<string, TensorInfo | TensorInfo[]> = {};
-  for (const name of Object.keys(inputs)) {
-    const handle = inputs[name] as Handle | readonly Handle[];
-    infos[name] = Array.isArray(handle) ? handle.map(infoOf) : infoOf(handle as Handle);
+  #numbersOf(reduced: ReducedGradient): Float32Array {
+    return reduced instanceof Float32Array ? reduced : this.#device.floats(infoOf(reduced));
   }
-  return infos;
+
+  #partOf(handle: Handle, first: number, { length }: Float32Array): Float32Array {
+    return this.#device.floats(infoOf(handle)).subarray(first, first + length);
+  }
 }
 
-function checkSliceBounds({ shape, dtype }: Handle, first: number, length: number): void {
-  if (dtype === 'float32' && first >= 0 && first + length <= elementsOf(shape)) return;
-  throw new EngineError('kernelFailed', `cannot read ${length} float32 elements at offset ${first} of this tensor`);
+function handleOf({ dataId, shape, dtype }: TensorInfo): Handle {
+  return { buffer: dataId, shape, dtype: dtype as DType };
+}
+
+function infoOf({ buffer, shape, dtype }: Handle): TensorInfo {
+  return { dataId: buffer, shape: shape as number[], dtype };
+}
+
+/** Runs `body` and wraps any error in an {@link EngineError} that names `operation`. */
+function attempt<T>(operation: string, body: () => T): T {
+  try {
+    return body();
+  } catch (error) {
+    if (error instanceof EngineError) throw error;
+    const message = error instanceof Error ? error.message : String(error);
+    if (/aborted|out of memory|allocation failed|cannot enlarge memory/i.test(message))
+      throw outOfMemory(operation, error);
+    throw new EngineError('kernelFailed', `${operation} failed: ${message}`, { cause: error });
+  }
 }

@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
+import { override } from '../override.ts';
 import './cpu.ts';
-import { generator, withRandomAsync } from '../random.ts';
+import { generator } from '../random.ts';
 import { tf } from '../tf.ts';
 import { withLargeWeights } from './large-weights.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
-function kernelOf(kernelInitializer: Initializer, { filters = 256, seed = 1 } = {}): Promise<Float32Array> {
-  return withRandomAsync(generator(seed), () => {
-    const layer = tf.layers.conv2d({ filters, kernelSize: 3, kernelInitializer });
-    layer.build([null, 3, 3, 64]);
-    return layer.getWeights()[0]!.dataSync() as Float32Array;
-  });
+async function kernelOf(kernelInitializer: Initializer, { filters = 256, seed = 1 } = {}): Promise<Float32Array> {
+  using _random = override(Math, { random: generator(seed) });
+  const layer = tf.layers.conv2d({ filters, kernelSize: 3, kernelInitializer });
+  layer.build([null, 3, 3, 64]);
+  return layer.getWeights()[0]!.dataSync() as Float32Array;
 }
 const fastKernelOf: typeof kernelOf = (...args) => withLargeWeights('sampled', () => kernelOf(...args));
 

@@ -3,7 +3,8 @@ import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-cor
 import { layers } from '@tensorflow/tfjs-layers';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
 import { quantizeNf4, transposeMatrix } from '../nf4.ts';
-import { generator, withRandom } from '../random.ts';
+import { override } from '../override.ts';
+import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
@@ -36,25 +37,20 @@ export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promi
   type AddWeight = (name: string, shape: number[], dtype?: string, initializer?: object, ...rest: unknown[]) => unknown;
   const prototype = layers.Layer.prototype as unknown as { addWeight: AddWeight };
   const { addWeight } = prototype;
-  let isBuilding = true;
-  prototype.addWeight = function patched(name, shape, dtype, initializer, ...rest) {
+  const patched: AddWeight = function (this: unknown, name, shape, dtype, initializer, ...rest) {
     const isLarge = elementsOf(shape) >= minElements && (dtype ?? 'float32') === 'float32';
     const apply = () => {
       const initialization = describeInitializer(initializer as Initializer, shape);
       if (initialization === undefined) return (initializer as Initializer).apply(shape, 'float32');
       const cpu = backend();
       return mode === 'deferred' && cpu instanceof MathBackendCPU
-        ? deferredTensor(cpu, shape, initialization, () => isBuilding)
+        ? deferredTensor(cpu, shape, initialization, () => prototype.addWeight === patched)
         : tensor(initializeTensor(new Float32Array(elementsOf(shape)), initialization), shape);
     };
     return addWeight.call(this, name, shape, dtype, isLarge ? { apply } : initializer, ...rest);
   };
-  try {
-    return await build();
-  } finally {
-    prototype.addWeight = addWeight;
-    isBuilding = false;
-  }
+  using _patch = override(prototype, { addWeight: patched });
+  return await build();
 }
 
 /** The tensor is materialized if the program reads it while it builds the model, for example to rescale it. */
@@ -82,10 +78,13 @@ function describeInitializer(initializer: Initializer, shape: number[]): Initial
   if (kind === 'Constant') return (initializer.getConfig() as Config).value;
   const distribution = distributionOf(initializer, shape);
   if (distribution === undefined && kind !== 'Orthogonal') return undefined;
-  const stock = () => tidy(() => initializer.apply(shape, 'float32').dataSync<'float32'>());
   const key = [Math.floor(Math.random() * 2 ** 32), Math.floor(Math.random() * 2 ** 32)] as const;
+  const stock = () => {
+    using _random = override(Math, { random: generator(...key) });
+    return tidy(() => initializer.apply(shape, 'float32').dataSync<'float32'>());
+  };
   const hasSeed = typeof (initializer.getConfig() as Config).seed === 'number';
-  return distribution === undefined || hasSeed ? () => withRandom(generator(...key), stock) : { ...distribution, key };
+  return distribution === undefined || hasSeed ? stock : { ...distribution, key };
 }
 
 type Config = Record<'minval' | 'maxval' | 'mean' | 'stddev' | 'scale' | 'value', number> & {

@@ -1,18 +1,16 @@
 import { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
 import type { backend_util, DataId, DataType, TensorInfo } from '@tensorflow/tfjs-core';
 import { ByteMeter } from '../byte-meter.ts';
-import type { HostData } from '../tensor.ts';
-import { bytesPerElement, elementsOf } from '../tensor.ts';
+import { bytesOf, type DType, elementsOf, type HostData, hostArrays } from '../tensor.ts';
 
-type WasmModule = BackendWasm['wasm'];
-
-interface Buffer {
-  id: number;
-  memoryOffset: number;
-  shape: number[];
-  dtype: DataType;
-  refCount: number;
-}
+/** The parameters of {@link BackendWasm.move}, through which every buffer is allocated. */
+export type Allocation = [
+  dataId: DataId,
+  values: backend_util.BackendValues | null,
+  shape: number[],
+  dtype: DataType,
+  refCount: number,
+];
 
 /** Next tensor id in the WASM module. Global because all backends in a process share the module. */
 let nextId = 1;
@@ -20,9 +18,8 @@ let nextId = 1;
 /** TensorFlow.js's WASM backend with byte accounting for every buffer, including kernel temporaries. */
 export class MeteredWasm extends BackendWasm {
   readonly meter = new ByteMeter();
-  private readonly counted = new Map<DataId, number>();
 
-  constructor(wasm: WasmModule) {
+  constructor(wasm: BackendWasm['wasm']) {
     super(wasm);
     Object.defineProperty(this, 'dataIdNextNumber', {
       get: () => nextId,
@@ -32,17 +29,11 @@ export class MeteredWasm extends BackendWasm {
     });
   }
 
-  override move(
-    dataId: DataId,
-    values: backend_util.BackendValues | null,
-    shape: number[],
-    dtype: DataType,
-    refCount: number,
-  ): void {
+  override move(...[dataId, values, shape, dtype, refCount]: Allocation): void {
     super.move(dataId, null, shape, dtype, refCount);
-    const bytes = elementsOf(shape) * bytesPerElement(dtype);
-    const { memoryOffset } = this.bufferOf({ dataId });
-    if (memoryOffset === 0 && bytes > 0) {
+    const bytes = bytesOf({ shape, dtype });
+    const address = this.getMemoryOffset(dataId);
+    if (address === 0 && bytes > 0) {
       // malloc failed. TensorFlow.js would write to the null pointer.
       super.disposeData(dataId, true);
       throw new RangeError(`allocation failed: ${bytes} bytes beside ${this.meter.live} in WebAssembly's memory`);
@@ -50,53 +41,76 @@ export class MeteredWasm extends BackendWasm {
     if (values !== null) {
       const { buffer, byteOffset } = values as HostData;
       const { HEAPU8: heap } = this.wasm as unknown as { HEAPU8: Uint8Array };
-      heap.set(new Uint8Array(buffer, byteOffset, bytes), memoryOffset);
+      heap.set(new Uint8Array(buffer, byteOffset, bytes), address);
     }
-    this.counted.set(dataId, bytes);
-    this.meter.allocate(bytes);
+    this.meter.track(dataId, bytes);
   }
 
   override disposeData(dataId: DataId, force = false): boolean {
     const gone = super.disposeData(dataId, force);
-    const bytes = this.counted.get(dataId);
-    if (gone && bytes !== undefined) {
-      this.counted.delete(dataId);
-      this.meter.release(bytes);
-    }
+    if (gone) this.meter.untrack(dataId);
     return gone;
   }
 
-  /** Offset in the WASM heap. */
-  addressOf(info: TensorInfo): number {
-    return this.bufferOf(info).memoryOffset;
-  }
-
   /** Assigns a new tensor id, which invalidates XNNPACK's cached copy of the packed weights. */
-  renew(info: TensorInfo): void {
-    const buffer = this.bufferOf(info);
+  renew(dataId: DataId): void {
+    const buffer = this.dataIdMap.get(dataId);
     this.wasm.tfjs.disposeData(buffer.id);
     buffer.id = nextId++;
     this.wasm.tfjs.registerTensor(buffer.id, elementsOf(buffer.shape), buffer.memoryOffset);
   }
+}
 
-  /** Whether the last two dimensions match those that the buffer was allocated with. */
-  hasAllocatedShape(info: TensorInfo): boolean {
-    return this.bufferOf(info).shape.slice(-2).join() === info.shape.slice(-2).join();
+const nothing = () => undefined;
+
+/** A stub WASM module. Every allocation returns the same dummy address. */
+const emptyModule = {
+  _malloc: () => 64,
+  _free: nothing,
+  tfjs: {
+    init: nothing,
+    initWithThreadsCount: nothing,
+    getThreadsCount: () => 1,
+    registerTensor: nothing,
+    disposeData: nothing,
+    dispose: nothing,
+  },
+  HEAPU8: { set: nothing },
+} as unknown as BackendWasm['wasm'];
+
+const withoutWrites = {
+  set: nothing,
+  fill: nothing,
+  subarray() {
+    return this;
+  },
+};
+
+/** A WASM backend that tracks shapes and bytes but stores no data. A `WasmDevice` runs its kernels as a dry run. */
+export class ShapeBackend extends MeteredWasm {
+  readonly #buffers = { zeros: new ArrayBuffer(0), scratch: new ArrayBuffer(0) };
+
+  constructor() {
+    super(emptyModule);
   }
 
-  /** See `Device.withSlice`. */
-  withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
-    const offset = this.bufferOf(info).memoryOffset + start * bytesPerElement(info.dtype);
-    const part = this.makeOutput([...shape], info.dtype, offset);
-    try {
-      return body(part);
-    } finally {
-      this.wasm.tfjs.disposeData(this.bufferOf(part).id);
-      (this as unknown as { dataIdMap: Map<DataId, Buffer> }).dataIdMap.delete(part.dataId);
-    }
+  override move(...[dataId, , ...rest]: Allocation): void {
+    super.move(dataId, null, ...rest);
   }
 
-  private bufferOf(info: Pick<TensorInfo, 'dataId'>): Buffer {
-    return (this as unknown as { dataIdMap: Map<DataId, Buffer> }).dataIdMap.get(info.dataId) as Buffer;
+  /** Returns zeros. Some kernels read indices to check that they are in range. */
+  override readSync(dataId: DataId): HostData {
+    return this.#view('zeros', this.dataIdMap.get(dataId));
+  }
+
+  override typedArrayFromHeap(info: TensorInfo): HostData {
+    // Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
+    return Object.assign(this.#view('scratch', info), withoutWrites);
+  }
+
+  #view(buffer: 'zeros' | 'scratch', { shape, dtype }: Omit<TensorInfo, 'dataId'>): HostData {
+    const elements = elementsOf(shape);
+    if (this.#buffers[buffer].byteLength < 4 * elements) this.#buffers[buffer] = new ArrayBuffer(4 * elements);
+    return new (hostArrays[dtype as DType] ?? Float32Array)(this.#buffers[buffer], 0, elements);
   }
 }

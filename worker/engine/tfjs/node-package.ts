@@ -20,10 +20,10 @@ const packagesFor = {
 export function nodeBackend(device: EngineSettings['device'] = 'cpu'): KernelBackend {
   const registered = findBackend(nodeBackendName) as KernelBackend | null;
   if (registered !== null) return registered;
-  const { backendName, backendInstance } = current();
+  const { backendName, backendInstance } = activeBackend();
   polyfillNodeUtil();
   const name = loadPackage(packagesFor[device]);
-  Object.assign(current(), { backendName, backendInstance }); // loading the package switched backends
+  Object.assign(activeBackend(), { backendName, backendInstance }); // loading the package switched backends
   const backend = findBackend(nodeBackendName) as KernelBackend | null;
   if (backend !== null) return backend;
   const install = `npm install ${name}@${version_core}`;
@@ -31,17 +31,6 @@ export function nodeBackend(device: EngineSettings['device'] = 'cpu'): KernelBac
     'engineMissing',
     `${name} uses a separate copy of TensorFlow.js; run ${install} in Hayate's directory`,
   );
-}
-
-/** Runs `body` with `backend` active, because tfjs-node kernels call back into TensorFlow.js ops. */
-export function onNodeBackend<T>(backend: KernelBackend, body: () => T): T {
-  const { backendName, backendInstance } = current();
-  Object.assign(current(), { backendName: nodeBackendName, backendInstance: backend });
-  try {
-    return body();
-  } finally {
-    Object.assign(current(), { backendName, backendInstance });
-  }
 }
 
 /** Polyfills the node:util functions that tfjs-node calls and that Node 23 removed. */
@@ -84,6 +73,6 @@ function keepLoaded(addon: string): void {
 }
 
 /** Direct access to the active backend. setBackend would iterate over all kernels on every switch. */
-function current(): { backendName: string; backendInstance: KernelBackend } {
+export function activeBackend(): { backendName: string; backendInstance: KernelBackend } {
   return engine() as unknown as { backendName: string; backendInstance: KernelBackend };
 }

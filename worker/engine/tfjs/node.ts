@@ -1,11 +1,11 @@
-import { engine, type KernelBackend, reshape, type TensorInfo } from '@tensorflow/tfjs-core';
+import { type DataId, DataStorage, engine, type KernelBackend, reshape, type TensorInfo } from '@tensorflow/tfjs-core';
 import { ByteMeter } from '../byte-meter.ts';
-import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
-import { elementsOf, type HostData } from '../tensor.ts';
-import type { Device, KernelInputs } from './device.ts';
-import { KernelEngine } from './kernel-engine.ts';
-import { nodeBackend, onNodeBackend } from './node-package.ts';
-import { NodeTensors } from './node-tensors.ts';
+import { EngineError, type EngineSettings } from '../engine.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import { override } from '../override.ts';
+import { bytesOf, type HostData } from '../tensor.ts';
+import { Device, type KernelInputs, type KernelOutputs } from './device.ts';
+import { activeBackend, nodeBackend, nodeBackendName } from './node-package.ts';
 
 /** The subset of the tfjs-node backend used here. */
 interface NodeBackend extends KernelBackend {
@@ -14,98 +14,98 @@ interface NodeBackend extends KernelBackend {
   binding: { deleteTensor(id: number): void };
 }
 
-/**
- * Opens an engine on an existing tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster.
- * All engines in a process share one backend and byte counter.
- * @throws EngineError `engineMissing` if the package is not installed, or does not find the requested GPU.
- */
-export async function openNodeEngine(requested: EngineSettings['device']): Promise<Engine> {
-  const backend = nodeBackend(requested) as NodeBackend;
-  if (requested === 'gpu' && !backend.isUsingGpuDevice) {
-    throw new EngineError(
-      'engineMissing',
-      '@tensorflow/tfjs-node-gpu found no usable GPU; install the CUDA 11 and cuDNN 8 libraries that it needs, or unset HAYATE_ENGINE',
-    );
-  }
-  const known = backend.tensorMap;
-  const tensors = known instanceof NodeTensors ? known : new NodeTensors(backend);
-  backend.tensorMap = tensors;
-  const device = nodeDevice(backend, tensors);
-  const measure = (body: (on: Device) => void) => {
-    const meter = new ByteMeter();
-    tensors.withMeter(() => body(device), meter);
-    for (const dataId of tensors.of(meter)) backend.disposeData(dataId, true);
-  };
-  return new KernelEngine(device, measure, () => performance.now());
+/** tfjs-node's record of a tensor. The data is either in `values` on the host, or in TensorFlow under `id`. */
+interface NodeTensor {
+  shape: number[];
+  /** A TF_DataType value. */
+  dtype: number;
+  values: HostData | null;
+  id: number;
 }
 
-function nodeDevice(backend: NodeBackend, tensors: NodeTensors): Device {
-  const allocate: Device['allocate'] = (shape, dtype, values) => {
-    const dataId = backend.write(values?.slice() ?? zeros(elementsOf(shape), dtype), [...shape], dtype);
-    return { dataId, shape: [...shape], dtype };
-  };
-  return {
-    name: 'node',
-    backend,
-    get meter() {
-      return tensors.meter;
-    },
-    computes: true,
-    allocate,
-    view: (info) => onHost(backend, tensors, info),
-    addressOf: () => undefined,
-    retain: (info) => backend.incRef(info.dataId),
-    release: (info) => void backend.disposeData(info.dataId),
-    withSlice: () => {
-      throw new TypeError('tensor slices are only supported by the wasm engine');
-    },
-    withMatmulOperand: (info, body) => body(info),
-    invalidate: () => undefined,
-    adaptInputs: (inputs, kernel) => onNodeBackend(backend, () => adaptInputs(backend, tensors, inputs, kernel)),
-  };
+const tfBool = 10;
+
+/** Replaces the backend's tensor map to add byte accounting. */
+class NodeTensors extends DataStorage<NodeTensor> {
+  /** Counts the tensors that are created from now on. */
+  meter = new ByteMeter();
+  readonly #meters = new WeakMap<DataId, ByteMeter>();
+
+  override set(dataId: DataId, tensor: NodeTensor): void {
+    super.set(dataId, tensor);
+    this.#meters.set(dataId, this.meter);
+    this.meter.track(dataId, bytesOf({ shape: tensor.shape, dtype: tensor.dtype === tfBool ? 'bool' : 'float32' }));
+  }
+
+  override delete(dataId: DataId): boolean {
+    this.#meters.get(dataId)?.untrack(dataId);
+    return super.delete(dataId);
+  }
 }
 
 /**
- * Calls a tfjs-node kernel. These take Tensor objects but use the shape stored in TensorFlow, so aliases with a
- * different shape are reshaped first.
+ * An existing tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster. All devices in a
+ * process share one backend and byte counter.
  */
-function adaptInputs<T>(
-  backend: NodeBackend,
-  tensors: NodeTensors,
-  inputs: KernelInputs,
-  kernel: (inputs: KernelInputs) => T,
-): T {
-  const temporary: TensorInfo[] = [];
-  const tensorOf = (info: TensorInfo): TensorInfo => {
-    const tensor = engine().makeTensorFromTensorInfo(info);
-    if (tensors.get(info.dataId).shape.join() === info.shape.join()) return tensor;
-    const reshaped = tensors.withMeter(() => reshape(tensor, info.shape));
-    temporary.push(reshaped);
-    return reshaped;
-  };
-  const given = Object.entries(inputs).map(([name, input]) => [
-    name,
-    Array.isArray(input) ? input.map(tensorOf) : input && tensorOf(input as TensorInfo),
-  ]);
-  try {
-    return kernel(Object.fromEntries(given) as KernelInputs);
-  } finally {
-    for (const { dataId } of temporary) backend.disposeData(dataId);
-  }
-}
+export class NodeDevice extends Device {
+  readonly name = 'node';
+  readonly backend: NodeBackend;
+  readonly #tensors: NodeTensors;
 
-/** Moves a tensor to the host, where it can be written. The next op that needs it copies it back. */
-function onHost(backend: NodeBackend, tensors: NodeTensors, { dataId }: TensorInfo): HostData {
-  const tensor = tensors.get(dataId);
-  if (tensor.values === null) {
-    tensor.values = backend.readSync(dataId) as HostData;
-    backend.binding.deleteTensor(tensor.id);
-    tensor.id = -1;
+  /** @throws EngineError `engineMissing` if the package is not installed, or does not find the requested GPU */
+  constructor(requested: EngineSettings['device']) {
+    super();
+    this.backend = nodeBackend(requested) as NodeBackend;
+    if (requested === 'gpu' && !this.backend.isUsingGpuDevice) {
+      throw new EngineError(
+        'engineMissing',
+        '@tensorflow/tfjs-node-gpu found no usable GPU; install the CUDA 11 and cuDNN 8 libraries that it needs, or unset HAYATE_ENGINE',
+      );
+    }
+    const known = this.backend.tensorMap;
+    this.#tensors = known instanceof NodeTensors ? known : new NodeTensors(this.backend, engine());
+    this.backend.tensorMap = this.#tensors;
   }
-  return tensor.values;
-}
 
-function zeros(length: number, dtype: string): HostData {
-  if (dtype === 'int32') return new Int32Array(length);
-  return dtype === 'bool' ? new Uint8Array(length) : new Float32Array(length);
+  get meter(): ByteMeter {
+    return this.#tensors.meter;
+  }
+
+  /** Moves a tensor to the host, where it can be written. The next op that needs it copies it back. */
+  view({ dataId }: TensorInfo): HostData {
+    const tensor = this.#tensors.get(dataId);
+    if (tensor.values === null) {
+      tensor.values = this.backend.readSync(dataId) as HostData;
+      this.backend.binding.deleteTensor(tensor.id);
+      tensor.id = -1;
+    }
+    return tensor.values;
+  }
+
+  withScratch<T>(body: (device: Device) => T): T {
+    using _meter = override(this.#tensors, { meter: new ByteMeter() });
+    const result = body(this);
+    for (const dataId of this.meter.tracked.keys()) this.backend.disposeData(dataId, true);
+    return result;
+  }
+
+  /**
+   * tfjs-node's kernels call back into TensorFlow.js ops, so its backend must be active. They take Tensor objects but
+   * use the shape stored in TensorFlow, so aliases with a different shape are reshaped first.
+   */
+  override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
+    using _backend = override(activeBackend(), { backendName: nodeBackendName, backendInstance: this.backend });
+    using temporaries = new DisposableStack();
+    const tensorOf = (info: TensorInfo): TensorInfo => {
+      const tensor = engine().makeTensorFromTensorInfo(info);
+      if (this.#tensors.get(info.dataId).shape.join() === info.shape.join()) return tensor;
+      using _meter = override(this.#tensors, { meter: new ByteMeter() });
+      return temporaries.adopt(reshape(tensor, info.shape), (view) => this.release(view));
+    };
+    const given = Object.entries(inputs).map(([key, input]) => [
+      key,
+      Array.isArray(input) ? input.map(tensorOf) : input && tensorOf(input as TensorInfo),
+    ]);
+    return super.runStock(name, Object.fromEntries(given) as KernelInputs, attrs, nodeBackendName);
+  }
 }

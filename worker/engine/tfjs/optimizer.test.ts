@@ -2,10 +2,8 @@ import assert from 'node:assert/strict';
 import { shapeBackends } from '../capture/capture-backend.ts';
 import { generator } from '../random.ts';
 import { tf } from '../tf.ts';
-import type { OptimizerStep } from '../updates.ts';
-import { slotNamesOf } from '../updates.ts';
-import { Norms } from './norms.ts';
-import { applyUpdate } from './optimizer.ts';
+import { type OptimizerStep, slotNamesOf } from '../updates.ts';
+import { applyUpdate, Norms } from './optimizer.ts';
 
 const cases = {
   sgd: { ours: () => ({ kind: 'sgd', learningRate: 0.1 }), stock: () => tf.train.sgd(0.1) },

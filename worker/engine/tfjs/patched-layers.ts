@@ -1,5 +1,6 @@
 import * as core from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
+import { override } from '../override.ts';
 
 type Shape = (number | null)[];
 type Shaped = { computeOutputShape: (input: Shape) => Shape };
@@ -50,11 +51,7 @@ export function patchLayers(): void {
       [before, 0],
       [0, 0],
     ]);
-    this.padding = 'valid';
-    try {
-      return call.call(this, padded, options);
-    } finally {
-      this.padding = 'causal';
-    }
+    using _valid = override<Conv1D>(this, { padding: 'valid' });
+    return call.call(this, padded, options);
   };
 }

@@ -1,16 +1,119 @@
-import type { Engine } from '../engine.ts';
-import type { Device } from './device.ts';
-import { KernelEngine } from './kernel-engine.ts';
-import { MeteredWasm } from './metered-wasm.ts';
-import { ShapeBackend, shapeDevice, wasmDevice } from './shape-backend.ts';
-import { dryRun, loadWasmModule } from './wasm-module.ts';
+import type { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
+import * as tf from '@tensorflow/tfjs-core';
+import type { ByteMeter } from '../byte-meter.ts';
+import { EngineError } from '../engine.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
+import { override } from '../override.ts';
+import { bytesOf, type DType, type HostData } from '../tensor.ts';
+import { Device, type KernelInputs, type KernelOutputs } from './device.ts';
+import { type MeteredWasm, ShapeBackend } from './metered-wasm.ts';
+
+type TensorInfo = tf.TensorInfo;
+type Native = (...args: unknown[]) => unknown;
+type Cwrap = (name: string, result: string | null, types: string[]) => Native;
+
+let loading: Promise<BackendWasm['wasm']> | undefined;
+const mode = { computes: true };
 
 /**
- * The default engine: TensorFlow.js's WASM backend, with custom kernels in place of missing, incorrect or slow ones.
- * All engines in a process share one heap of at most 4 GiB.
+ * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Stock kernels allocate in
+ * JavaScript and compute in a module function. This wraps those functions so that a dry run can skip them.
  */
-export async function openWasmEngine(): Promise<Engine> {
-  const backend = new MeteredWasm(await loadWasmModule());
-  const measure = (body: (device: Device) => void) => dryRun(() => body(shapeDevice(new ShapeBackend())));
-  return new KernelEngine(wasmDevice(backend), measure, () => performance.now());
+export function loadWasmModule(): Promise<BackendWasm['wasm']> {
+  loading ??= load();
+  return loading;
+}
+
+async function load(): Promise<BackendWasm['wasm']> {
+  tf.env().set('PROD', true);
+  const loaded = await tf.setBackend('wasm');
+  if (!loaded) throw new EngineError('engineMissing', 'the WebAssembly engine cannot be loaded on this machine');
+  await tf.ready();
+  const { wasm } = tf.findBackend('wasm') as BackendWasm;
+  const cwrap: Cwrap = (...signature) => {
+    const native = (wasm as unknown as { cwrap: Cwrap }).cwrap(...signature);
+    return (...args) => (mode.computes ? native(...args) : 0);
+  };
+  for (const kernel of tf.getKernelsForBackend('wasm')) kernel.setupFunc?.({ wasm: { cwrap } });
+  return wasm;
+}
+
+/** TensorFlow.js's WASM backend. On a {@link ShapeBackend} it is a dry run. */
+export class WasmDevice extends Device {
+  readonly name = 'wasm';
+  readonly backend: MeteredWasm;
+  readonly meter: ByteMeter;
+  override readonly computes: boolean;
+
+  constructor(backend: MeteredWasm) {
+    super();
+    this.backend = backend;
+    this.meter = backend.meter;
+    this.computes = !(backend instanceof ShapeBackend);
+  }
+
+  override allocate(shape: readonly number[], dtype: DType = 'float32', values?: HostData): TensorInfo {
+    return this.backend.makeOutput([...shape], dtype, undefined, values);
+  }
+
+  view(info: TensorInfo): HostData {
+    return this.backend.typedArrayFromHeap(info);
+  }
+
+  override addressOf({ dataId }: TensorInfo): number {
+    return this.backend.getMemoryOffset(dataId);
+  }
+
+  override invalidate({ dataId }: TensorInfo): void {
+    this.backend.renew(dataId);
+  }
+
+  withScratch<T>(body: (device: Device) => T): T {
+    return body(new WasmDevice(new ShapeBackend()));
+  }
+
+  override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
+    if (name.startsWith('Dilation2D'))
+      throw new EngineError('kernelMissing', 'dilation2d would give wrong results here; use pooling or a convolution');
+    const copy = this.computes ? undefined : copyOf(name, inputs, attrs);
+    if (copy !== undefined) return this.allocate(copy.shape, copy.dtype as DType);
+    using _mode = override(mode, { computes: this.computes });
+    return super.runStock(name, inputs, attrs);
+  }
+
+  /** {@link runStock} for a kernel with one output. */
+  call(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo {
+    return this.runStock(name, inputs, attrs) as TensorInfo;
+  }
+
+  /** Runs `body` with a zero-copy slice that starts at element `start`, and has a tensor id of its own. */
+  withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
+    const { backend } = this;
+    const part = backend.makeOutput(
+      [...shape],
+      info.dtype,
+      this.addressOf(info) + bytesOf({ ...info, shape: [start] }),
+    );
+    try {
+      return body(part);
+    } finally {
+      backend.wasm.tfjs.disposeData(backend.dataIdMap.get(part.dataId).id);
+      backend.dataIdMap.delete(part.dataId);
+    }
+  }
+}
+
+/** The output of a kernel that would loop over all rows in JavaScript, even in a dry run. */
+function copyOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
+  if (name === 'Slice') {
+    const x = inputs['x'] as TensorInfo;
+    const [, shape] = tf.slice_util.parseSliceParams(x, attrs['begin'] as number[], attrs['size'] as number[]);
+    return { shape: shape!, dtype: x.dtype };
+  }
+  const tensors = name === 'Concat' ? (inputs['tensors'] as TensorInfo[]) : [];
+  if (tensors.length < 2 || tensors.some(({ shape }) => shape.includes(0))) return undefined;
+  const shapes = tensors.map(({ shape }) => shape);
+  const [axis] = tf.util.parseAxisParam(attrs['axis'] as number, shapes[0]!);
+  tf.backend_util.assertParamsConsistent(shapes, axis!);
+  return { shape: tf.backend_util.computeOutShape(shapes, axis!), dtype: tensors[0]!.dtype };
 }

@@ -5,7 +5,6 @@ import type { EngineSettings } from '../engine.ts';
 import { withCompiledUpdates } from '../testing/compiled-updates.ts';
 import { engineContract } from '../testing/engine-contract.ts';
 import { openTestEngine } from '../testing/test-engines.ts';
-import { fillUniform } from '../uniform.ts';
 import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import { precisionProblem } from './open.ts';
 
@@ -53,15 +52,6 @@ describe('xla engine @native', () => {
       assert.throws(() => engine.compiler!.writeRange(buffer, 2, part), /the range exceeds the buffer/);
       engine.dispose();
     });
-
-  it('generates the same uniform numbers as the host', async () => {
-    const engine = await openTestEngine('xla');
-    const uniform = { key: [0xfedc_ba98, 7], min: 0, width: 1 } as const;
-    const expected = new Float32Array(60);
-    fillUniform(uniform, expected);
-    assert.deepEqual(engine.read(engine.uniform([6, 10], uniform)), expected);
-    engine.dispose();
-  });
 
   it('compiles equal computations once, and again only for other settings or an unusable cache entry', async () => {
     const cache = new Map<string, Uint8Array>();

@@ -12,12 +12,9 @@ import {
 } from '../computation.ts';
 import type { DeviceAllReduce } from '../device-all-reduce.ts';
 import type { AddressRange, DeviceMemory } from '../diagnostics.ts';
-import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
-import { ofType } from '../host-data.ts';
+import { type Engine, EngineError, type EngineSettings, type Transfer, type Transfers } from '../engine.ts';
 import type { KernelCall } from '../kernel-call.ts';
-import { type DType, elementsOf, type Handle, type HostData } from '../tensor.ts';
-import type { Transfer, Transfers } from '../transfers.ts';
-import type { Uniform } from '../uniform.ts';
+import { type DType, elementsOf, type Handle, type HostData, ofType } from '../tensor.ts';
 import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import type { Executables } from './executables.ts';
 import { evicted, HostRegions } from './host-regions.ts';
@@ -92,14 +89,6 @@ export class XlaEngine implements Engine {
 
   upload(data: HostData, shape: readonly number[], dtype: DType, type = elementTypes[dtype]): Handle {
     return this.#retain({ id: this.#upload(data, { shape, type }), shape, type });
-  }
-
-  uniform(shape: readonly number[], { key, min, width }: Uniform): Handle {
-    const keys = this.upload(Int32Array.from(key), [1, 2], 'int32');
-    const call = { kernel: 'RandomUniform', inputs: { keys: 0 }, attrs: { row: 0, shape, min, width }, outputs: [] };
-    const [values] = this.run(call, { keys });
-    this.free(keys);
-    return values as Handle;
   }
 
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[] {
@@ -244,7 +233,7 @@ export class XlaEngine implements Engine {
     const references = this.#references.get(buffer) ?? 0;
     if (references === 0 && !this.#unmetered.has(buffer)) this.#meter.allocate(tensorBytes(buffer));
     this.#references.set(buffer, references + 1);
-    return { buffer, shape, dtype: dtypes[buffer.type], ref: undefined };
+    return { buffer, shape, dtype: dtypes[buffer.type] };
   }
 
   #replace(buffer: DeviceBuffer, id: BufferId): void {

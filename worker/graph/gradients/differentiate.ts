@@ -1,11 +1,10 @@
 import { EngineError } from '../../engine/engine.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { Node, ValueId } from '../graph.ts';
+import { inputsOf, type Node, rootOf, type ValueId } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
-import { needsUnbroadcast } from './missing-rules.ts';
 import { type GradientRule, unbroadcast } from './rule.ts';
-import { fusedRules, gradientRules } from './rules.ts';
+import { fusedRules, gradientRules, needsUnbroadcast } from './rules.ts';
 
 /** An op on TensorFlow.js's tape. */
 export interface TapeNode {
@@ -131,14 +130,14 @@ function thunksOf(
 ): Readonly<Record<string, (() => Tensor) | undefined>> {
   const output = step.outputs[0] as ValueId;
   const dy = dys[0];
-  const producer = recording.producerOf(recording.root(output));
+  const producer = recording.producerOf(rootOf(recording, output));
   const fused = fusedRules.get(step.op.kernelName);
   if (fused !== undefined && producer !== undefined && dy !== undefined && producer.attrs['activation'] === 'linear') {
     const aligned = tf.reshape(dy, [...(recording.values[producer.outputs[0] as ValueId]?.shape ?? [])]);
     const thunks = ruleThunks(recording, fused.rule, producer, aligned);
     return Object.fromEntries(fused.inputs.map((name, index) => [String(index), thunks[name]]));
   }
-  const override = gradientRules.get(step.op.kernelName);
+  const override = gradientRules[step.op.kernelName];
   if (override !== undefined && dy !== undefined && producer !== undefined)
     return ruleThunks(recording, override, producer, dy);
   if (step.op.gradient === undefined) throw noGradient(recording, step, '');
@@ -174,7 +173,7 @@ function assignRoles(nodes: Node[], first: number, batchGradients: readonly Valu
       node.role = 'weightGradient';
       continue;
     }
-    for (const id of Object.values(node.inputs).flat()) ancestors.add(id);
+    for (const id of inputsOf(node)) ancestors.add(id);
   }
 }
 

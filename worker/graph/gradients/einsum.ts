@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../graph-error.ts';
-import type { Decomposition } from './overrides.ts';
+import type { Decomposition } from './rule.ts';
 
 type Subscripts = readonly string[];
 
@@ -40,8 +40,8 @@ function contract(a: Operand, b: Operand, needed: Subscripts): Operand {
   return { letters: [...batch, ...freeA, ...freeB], tensor };
 }
 
-/** Contracts the operands from left to right. */
-const einsum: Decomposition = (inputs, attrs) => {
+/** Contracts the operands from left to right. TensorFlow.js has `einsum` on few backends, and without gradients. */
+export const einsum: Decomposition = (inputs, attrs) => {
   const [equation, tensors] = [attrs['equation'] as string, Object.values(inputs)];
   const [given = '', output] = equation.replaceAll(' ', '').split('->');
   const terms = given.split(',').map((term) => term.split(''));
@@ -66,6 +66,3 @@ const einsum: Decomposition = (inputs, attrs) => {
   );
   return arranged(all, target);
 };
-
-/** Decomposes `tf.einsum` into matmuls. TensorFlow.js implements it for few backends and without gradients. */
-export const einsumDecomposition: Readonly<Record<string, Decomposition>> = { Einsum: einsum };

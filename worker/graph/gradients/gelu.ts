@@ -1,3 +1,4 @@
+import { override } from '../../engine/override.ts';
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import { leafLayers } from '../layers.ts';
 
@@ -39,12 +40,8 @@ export function useGeluGradient(model: LayersModel): void {
     // A dense layer fuses its bias into the matmul only if it can also fuse its activation.
     const call = layer.call.bind(layer);
     layer.call = (inputs, options) => {
-      activated.activation = { getClassName: () => 'linear', apply: (x) => x };
-      try {
-        return activation.apply(call(inputs, options) as Tensor);
-      } finally {
-        activated.activation = activation;
-      }
+      using _linear = override(activated, { activation: { getClassName: () => 'linear', apply: (x) => x } });
+      return activation.apply(call(inputs, options) as Tensor);
     };
   }
 }

@@ -1,6 +1,6 @@
 import { elementsOf } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
-import type { Decomposition } from './overrides.ts';
+import type { Decomposition } from './rule.ts';
 
 type Masks = [number, number, number, number, number];
 

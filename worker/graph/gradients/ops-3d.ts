@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../graph-error.ts';
-import type { Attrs, Decomposition } from './overrides.ts';
+import type { Attrs, Decomposition } from './rule.ts';
 
 type Size = [number, number, number];
 type Volume = [number, number, number, number, number];

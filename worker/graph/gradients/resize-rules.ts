@@ -44,7 +44,7 @@ const resize =
     },
   });
 
-export const resizeRules: ReadonlyMap<string, GradientRule> = new Map([
-  ['ResizeBilinear', resize('ResizeBilinearGrad', linear)],
-  ['ResizeNearestNeighbor', resize('ResizeNearestNeighborGrad', nearest)],
-]);
+export const resizeRules = {
+  ResizeBilinear: resize('ResizeBilinearGrad', linear),
+  ResizeNearestNeighbor: resize('ResizeNearestNeighborGrad', nearest),
+};

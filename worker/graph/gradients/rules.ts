@@ -1,29 +1,28 @@
+import { elementsOf } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { attention } from './attention.ts';
 import { convolution, depthwiseConvolution } from './convolution-rules.ts';
-import { missingRules } from './missing-rules.ts';
 import { resizeRules } from './resize-rules.ts';
-import { type GradientRule, run, unbroadcast } from './rule.ts';
+import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
-/** Broadcasts the gradient of a reduction along the reduced axes. */
-function broadcastGradient(dy: Tensor, shape: number[], axes: number | number[] | undefined, factor: number): Tensor {
-  const reduced = new Set(tf.util.parseAxisParam(axes ?? shape.map((_, axis) => axis), shape));
-  const scaled = factor === 1 ? dy : tf.mul(dy, factor);
-  const kept = tf.reshape(
-    scaled,
-    shape.map((size, axis) => (reduced.has(axis) ? 1 : size)),
-  );
-  return tf.tile(
-    kept,
-    shape.map((size, axis) => (reduced.has(axis) ? size : 1)),
-  );
+/** The axes of a reduction, which Max calls `reductionIndices`, and the shape of its result if they are kept. */
+function reducedAxes({ inputShape, attrs }: RuleContext): { axes: number[]; kept: number[] } {
+  const shape = inputShape('x');
+  const axes = tf.util.parseAxisParam((attrs['reductionIndices'] ?? attrs['axis'] ?? null) as number[], shape);
+  return { axes, kept: shape.map((size, axis) => (axes.includes(axis) ? 1 : size)) };
 }
 
-function reducedSize(shape: number[], axes: number | number[] | undefined): number {
-  return tf.util
-    .parseAxisParam(axes ?? shape.map((_, axis) => axis), shape)
-    .reduce((n, axis) => n * (shape[axis] as number), 1);
-}
+/** Broadcasts the gradient along the reduced axes. */
+const reduction =
+  (isMean: boolean): GradientRule =>
+  (context) => ({
+    x: () => {
+      const { axes, kept } = reducedAxes(context);
+      const repetitions = context.inputShape('x').map((size, axis) => (axes.includes(axis) ? size : 1));
+      const count = isMean ? elementsOf(repetitions) : 1;
+      return tf.tile(tf.reshape(count === 1 ? context.dy : tf.mul(context.dy, 1 / count), kept), repetitions);
+    },
+  });
 
 const matmul: GradientRule = ({ dy, input, inputShape }) => ({
   a: () => tf.matMul(dy, input('b'), false, true),
@@ -34,35 +33,31 @@ const matmul: GradientRule = ({ dy, input, inputShape }) => ({
 /** One kernel computes all three gradients. It runs when the first of them is needed. */
 const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
   let gradients: Tensor[] | undefined;
-  const all = () =>
-    (gradients ??= tf
+  const gradient = (index: number) => () => {
+    const inputs = { dy, x: input('x'), gamma: input('gamma'), mean: output(1), variance: output(2) };
+    gradients ??= tf
       .engine()
-      .runKernel<Tensor[]>(
-        'BatchNormTrainingGrad',
-        { dy, x: input('x'), gamma: input('gamma'), mean: output(1), variance: output(2) },
-        { epsilon: attrs['epsilon'] as number },
-      ));
+      .runKernel<Tensor[]>('BatchNormTrainingGrad', inputs, { epsilon: attrs['epsilon'] as number });
+    return gradients[index]!;
+  };
   // y does not depend on the moving statistics, but their gradients are requested if a layer is used twice. The zeros
   // are pruned later.
   const none = (name: string) => () => tf.zerosLike(input(name));
   return {
-    x: () => all()[0] as Tensor,
-    gamma: () => all()[1] as Tensor,
-    beta: () => all()[2] as Tensor,
+    x: gradient(0),
+    gamma: gradient(1),
+    beta: gradient(2),
     movingMean: none('movingMean'),
     movingVariance: none('movingVariance'),
   };
 };
 
 /** Splits the gradient evenly between tied elements. TensorFlow.js gives the full gradient to each. */
-const extremum: GradientRule = ({ dy, input, inputShape, output, attrs }) => ({
+const extremum: GradientRule = (context) => ({
   x: () => {
-    const shape = inputShape('x');
-    const given = (attrs['reductionIndices'] ?? attrs['axis']) as number[] | undefined; // Max or Min
-    const axes = tf.util.parseAxisParam(given ?? [...shape.keys()], shape);
-    const kept = shape.map((size, axis) => (axes.includes(axis) ? 1 : size));
-    const chosen = tf.cast(tf.equal(input('x'), tf.reshape(output(), kept)), 'float32');
-    return tf.mul(chosen, tf.div(tf.reshape(dy, kept), tf.sum(chosen, axes, true)));
+    const { axes, kept } = reducedAxes(context);
+    const chosen = tf.cast(tf.equal(context.input('x'), tf.reshape(context.output(), kept)), 'float32');
+    return tf.mul(chosen, tf.div(tf.reshape(context.dy, kept), tf.sum(chosen, axes, true)));
   },
 });
 
@@ -85,50 +80,82 @@ const tile: GradientRule = ({ dy, inputShape, attrs }) => ({
   },
 });
 
-/** Gradient rules by kernel name. They override TensorFlow.js rules that are wrong, slower or retain more tensors. */
-export const gradientRules: ReadonlyMap<string, GradientRule> = new Map<string, GradientRule>([
-  ...missingRules,
+type Scan = { axis: number; exclusive?: boolean; reverse?: boolean };
+
+/** The gradient of a cumulative sum is the cumulative sum in the opposite direction. */
+const reverseCumsum = (dy: Tensor, attrs: Readonly<Record<string, unknown>>) => {
+  const { axis, exclusive, reverse } = attrs as unknown as Scan;
+  return tf.cumsum(dy, axis, exclusive, !reverse);
+};
+
+/** Scatters the gradient to the top-k positions. All other positions get 0. */
+const topK: GradientRule = ({ dy, inputShape, output }) => ({
+  x: () => {
+    const shape = inputShape('x');
+    const [length, count] = [shape, dy.shape].map((sizes) => sizes.at(-1)) as [number, number];
+    const rows = dy.size / count;
+    const firsts = tf.tensor2d(
+      Int32Array.from({ length: rows }, (_, row) => row * length),
+      [rows, 1],
+      'int32',
+    );
+    const indices = tf.reshape(tf.add(tf.reshape(output(1), [rows, count]), firsts), [-1]);
+    return tf.reshape(tf.unsortedSegmentSum(tf.reshape(dy, [-1]), indices as never, rows * length), shape);
+  },
+});
+
+const diagonal: GradientRule = ({ dy, inputShape }) => ({
+  x: () => {
+    const length = Math.sqrt(dy.size);
+    const masked = tf.mul(tf.reshape(dy, [length, length]), tf.eye(length));
+    return tf.reshape(tf.sum(masked, 1), inputShape('x'));
+  },
+});
+
+const softmaxCrossEntropy: GradientRule = ({ dy, input, inputShape }) => ({
+  logits: () => {
+    const gradient = run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') });
+    const hasMask = inputShape('mask').length > 0;
+    return hasMask ? tf.mul(gradient, tf.reshape(input('mask'), [-1, 1])) : gradient;
+  },
+});
+
+/** By kernel name: the gradients that TensorFlow.js lacks, and those of its own that are wrong, slow or retain more. */
+export const gradientRules: Readonly<Record<string, GradientRule>> = {
   ...resizeRules,
-  ['Attention', attention],
-  ['BatchNormTraining', batchNorm],
-  ['Conv2D', convolution],
-  ['DepthwiseConv2dNative', depthwiseConvolution],
-  ['Max', extremum],
-  ['Min', extremum],
-  ['Relu', ({ dy, output }) => ({ x: () => run('ReluGrad', { dy, y: output() }) })],
-  ['Relu6', ({ dy, output }) => ({ x: () => run('ReluGrad', { dy, y: output() }, { limit: 6 }) })],
-  [
-    'AvgPool',
-    ({ dy, inputShape, attrs }) => ({ x: () => run('AvgPoolGrad', { dy }, { ...attrs, inputShape: inputShape('x') }) }),
-  ],
-  [
-    'Sum',
-    ({ dy, inputShape, attrs }) => ({
-      x: () => broadcastGradient(dy, inputShape('x'), attrs['axis'] as number[] | undefined, 1),
-    }),
-  ],
-  [
-    'Mean',
-    ({ dy, inputShape, attrs }) => {
-      const axes = attrs['axis'] as number[] | undefined;
-      return { x: () => broadcastGradient(dy, inputShape('x'), axes, 1 / reducedSize(inputShape('x'), axes)) };
-    },
-  ],
-  ['Tile', tile],
-  [
-    'SoftmaxCrossEntropy',
-    ({ dy, input, inputShape }) => ({
-      logits: () => {
-        const gradient = run('SoftmaxCrossEntropyGrad', { dy, logits: input('logits'), labels: input('labels') });
-        const hasMask = inputShape('mask').length > 0;
-        return hasMask ? tf.mul(gradient, tf.reshape(input('mask'), [-1, 1])) : gradient;
-      },
-    }),
-  ],
-]);
+  Attention: attention,
+  AvgPool: ({ dy, inputShape, attrs }) => ({
+    x: () => run('AvgPoolGrad', { dy }, { ...attrs, inputShape: inputShape('x') }),
+  }),
+  BatchNormTraining: batchNorm,
+  Conv2D: convolution,
+  Cumprod: ({ dy, input, output, attrs }) => ({
+    x: () => tf.divNoNan(reverseCumsum(tf.mul(dy, output()), attrs), input('x')),
+  }),
+  Cumsum: ({ dy, attrs }) => ({ x: () => reverseCumsum(dy, attrs) }),
+  DepthwiseConv2dNative: depthwiseConvolution,
+  Diag: diagonal,
+  Max: extremum,
+  Mean: reduction(true),
+  Min: extremum,
+  Relu: ({ dy, output }) => ({ x: () => run('ReluGrad', { dy, y: output() }) }),
+  Relu6: ({ dy, output }) => ({ x: () => run('ReluGrad', { dy, y: output() }, { limit: 6 }) }),
+  SoftmaxCrossEntropy: softmaxCrossEntropy,
+  Sum: reduction(false),
+  Tile: tile,
+  TopK: topK,
+};
 
 /** Rules for fused ops without an activation, by tape name. TensorFlow.js would compute all their gradients at once. */
 export const fusedRules: ReadonlyMap<string, { rule: GradientRule; inputs: readonly string[] }> = new Map([
   ['fusedConv2d__op', { rule: convolution, inputs: ['x', 'filter', 'bias'] }],
   ['fusedMatMul__op', { rule: matmul, inputs: ['a', 'b', 'bias'] }],
+]);
+
+/** Ops whose TensorFlow.js gradients are not reduced over broadcast axes. */
+export const needsUnbroadcast: ReadonlySet<string> = new Set([
+  'BatchMatMul',
+  'Maximum',
+  'Minimum',
+  'SquaredDifference',
 ]);

@@ -2,6 +2,7 @@ import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import type { LossFunction } from '../../program/define.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
+import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
@@ -27,10 +28,8 @@ export function lossTerms(
 ): Mean[] {
   const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
   if (jointLoss !== undefined) {
-    const names = targets.flatMap(({ part, name }) => (part === 'y' ? [name] : []));
-    const isSingle = names.length === 1 && names[0] === 'y';
-    const y = isSingle ? fed[0] : Object.fromEntries(names.map((name, at) => [name, fed[at]]));
-    return customLoss(jointLoss, names.length === 0 ? undefined : y, scores.length === 1 ? scores[0] : scores, weight);
+    const { y, prediction } = jointArguments(targets, fed, scores);
+    return customLoss(jointLoss, y, prediction, weight);
   }
   return terms.flatMap((term) => {
     const y = term.y === undefined ? undefined : fed[term.y];
@@ -38,6 +37,16 @@ export function lossTerms(
     const means = ofTerm(term, { y, scores: scores[term.output] as Tensor, weight, mask });
     return means.map((mean) => scaled(mean, term.weight));
   });
+}
+
+/** The arguments of a loss or metric function that spans all outputs. */
+export function jointArguments(targets: Objective['targets'], fed: readonly Tensor[], predictions: readonly Tensor[]) {
+  const named = targets.flatMap(({ part, name }, at) => (part === 'y' ? [[name, fed[at]] as const] : []));
+  const isSingle = named.length === 1 && named[0]?.[0] === 'y';
+  return {
+    y: named.length === 0 ? undefined : isSingle ? fed[0] : Object.fromEntries(named),
+    prediction: predictions.length === 1 ? predictions[0] : predictions,
+  };
 }
 
 function scaled(mean: Mean, factor = 1): Mean {
@@ -197,8 +206,6 @@ function describeShape(y: unknown): string {
   const parts = Object.entries(y as Readonly<Record<string, Tensor>>);
   return `is { ${parts.map(([name, { shape }]) => `${name}: [${shape.join(', ')}]`).join(', ')} }`;
 }
-
-type Layer = LayersModel['layers'][number];
 
 /**
  * Adds each layer's regularization penalties once. TensorFlow.js omits those of recurrent layers and counts those of a

@@ -2,7 +2,7 @@ import { type Tensor, tf } from '../../engine/tf.ts';
 import type { MetricFunction, Metrics, ValidationOptions } from '../../program/define.ts';
 import { asGraphError, GraphError } from '../graph-error.ts';
 import { builtinMetric, type MetricInput, meanStatistics, type Statistics } from './builtin-metrics.ts';
-import { signatureAdvice } from './loss.ts';
+import { jointArguments, signatureAdvice } from './loss.ts';
 import { parseMeans } from './mean.ts';
 import type { Objective } from './objective.ts';
 import type { MetricLayout } from './statistics.ts';
@@ -29,7 +29,7 @@ export function yOf({ jointLoss, terms, targets }: Objective, fed: readonly Tens
 /** The program's metrics, excluding the loss. Throws {@link GraphError} if one does not apply to the model. */
 export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: MetricInputs): MetricTensors[] {
   if (metrics === undefined) return [];
-  const { outputs } = inputs;
+  const { outputs, objective, fed } = inputs;
   const samples = outputs[0]?.prediction.shape[0] as number;
   const prefixOf = (name: string) => (outputs.length === 1 ? '' : `${name}_`);
   if (isList(metrics)) {
@@ -37,7 +37,8 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
     const named = (labeled.length > 0 ? labeled : outputs).flatMap((output) =>
       builtinMetrics(metrics, output, prefixOf(output.name)),
     );
-    return [...named, ...customMetrics(metrics, jointArguments(inputs), samples)];
+    const predictions = outputs.map(({ prediction }) => prediction);
+    return [...named, ...customMetrics(metrics, jointArguments(objective.targets, fed, predictions), samples)];
   }
   const names = outputs.map(({ name }) => name);
   const unknown = Object.keys(metrics).filter((name) => !names.includes(name));
@@ -84,26 +85,10 @@ function builtinMetrics(metrics: Metrics, output: MetricInputs['outputs'][number
   });
 }
 
-interface MetricArguments {
-  y: unknown;
-  prediction: unknown;
-}
-
-/** Arguments for metric functions that span all outputs. They have the same form as for loss functions. */
-function jointArguments({ outputs, objective, fed }: MetricInputs): MetricArguments {
-  const named = objective.targets.flatMap(({ part, name }, at) => (part === 'y' ? [[name, fed[at]] as const] : []));
-  const isSingle = named.length === 1 && named[0]?.[0] === 'y';
-  const predictions = outputs.map(({ prediction }) => prediction);
-  return {
-    y: named.length === 0 ? undefined : isSingle ? fed[0] : Object.fromEntries(named),
-    prediction: predictions.length === 1 ? predictions[0] : predictions,
-  };
-}
-
 /** Computes the user-defined metrics. */
 function customMetrics(
   metrics: Metrics,
-  { y, prediction }: MetricArguments,
+  { y, prediction }: Record<'y' | 'prediction', unknown>,
   samples: number,
   prefix = '',
 ): MetricTensors[] {

@@ -1,8 +1,9 @@
-import { onStockBackend, shapeBackends } from '../../engine/capture/capture-backend.ts';
-import { type Tensor, tf, type Variable } from '../../engine/tf.ts';
+import { onBackend, shapeBackends } from '../../engine/capture/capture-backend.ts';
+import { override } from '../../engine/override.ts';
+import { type Tensor, tf } from '../../engine/tf.ts';
+import type { Weight } from '../layers.ts';
 import { regularized } from '../loss/loss.ts';
 import { buildModel, type CaptureRequest, exampleFor } from '../model.ts';
-import { withCheapGradients } from './cheap-gradients.ts';
 import { stockLossOf } from './stock-loss.ts';
 import { stockOptimizer } from './stock-optimizer.ts';
 
@@ -18,12 +19,12 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
   const minimizer = stockOptimizer(optimizer(request.parameters));
   const before = stock.meter.live;
   try {
-    return onStockBackend(() => {
+    return onBackend('hayate-stock', () => {
       const inputs = model.inputs.map((input) =>
         tf.zeros([request.batchSize, ...input.shape.slice(1)] as number[], input.dtype),
       );
       const loss = stockLossOf(request, model, exampleFor(request, model));
-      const variables = model.trainableWeights.map((weight) => (weight as unknown as { val: Variable }).val);
+      const variables = (model.trainableWeights as unknown as Weight[]).map(({ val }) => val);
       const step = () => {
         minimizer.minimize(
           () => {
@@ -34,9 +35,10 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
           variables,
         );
       };
-      withCheapGradients(step); // the first step creates the optimizer's state
+      using _gradients = cheapGradients();
+      step(); // the first step creates the optimizer's state
       stock.meter.peak = stock.meter.live;
-      withCheapGradients(step);
+      step();
       const peak = stock.meter.peak - before;
       tf.dispose([...inputs, ...loss.fed]);
       return peak;
@@ -47,4 +49,29 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
     minimizer.dispose();
     model.dispose();
   }
+}
+
+/**
+ * Installs gradients that allocate as much as the stock ones, but trace faster and have wrong values. `tf.neg` stands
+ * for any temporary of the same size.
+ */
+function cheapGradients(): Disposable {
+  const overrides = new DisposableStack();
+  const replace = (kernel: string, gradient: (dy: Tensor, x: Tensor, axis: number[]) => Tensor) =>
+    overrides.use(
+      override(tf.getGradient(kernel), {
+        gradFunc: (dy, [x], attrs) => ({ x: () => gradient(dy as Tensor, x!, attrs['axis'] as number[]) }),
+      }),
+    );
+  // The stock gradient fills an input-sized array of ones in JavaScript.
+  replace('Mean', (dy, x, axis) => {
+    const kept = x.shape.map((size, at) => (tf.util.parseAxisParam(axis, x.shape).includes(at) ? 1 : size));
+    return tf.div(tf.mul(tf.reshape(dy, kept), tf.neg(x)), x.size / dy.size);
+  });
+  // The stock gradient adds one slice per tile to zeros: thousands of ops for each layer normalization.
+  replace('Tile', (dy, x) => {
+    tf.neg(tf.neg(dy));
+    return tf.neg(x);
+  });
+  return overrides;
 }

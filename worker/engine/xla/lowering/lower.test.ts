@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Computation } from '../../computation.ts';
+import { fillUniform } from '../../random.ts';
 import type { KernelCase, Operand } from '../../testing/kernel-cases.ts';
-import { fillUniform } from '../../uniform.ts';
 import type { PjrtClient } from '../pjrt/client.ts';
 import { lowerComputation, type Target } from './lower.ts';
 import { assertClose, openTestClient, runCases, runComputation } from './testing/run-cases.ts';

@@ -1,10 +1,9 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { elementBytes, type TensorType } from '../../computation.ts';
 import type { DeviceMemory } from '../../diagnostics.ts';
-import { EngineError } from '../../engine.ts';
+import { EngineError, type Transfer } from '../../engine.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import type { LoadedPlugin } from '../../install/xla/load.ts';
-import type { Transfer } from '../../transfers.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { encodeCompileOptions } from './compile-options.ts';
 import { attempt } from './errors.ts';

@@ -1,6 +1,6 @@
 import type { TensorType } from '../../computation.ts';
 import type { DeviceMemory, Diagnostics } from '../../diagnostics.ts';
-import type { Transfer } from '../../transfers.ts';
+import type { Transfer } from '../../engine.ts';
 
 export type BufferId = number;
 

@@ -1,5 +1,4 @@
-import { EngineError } from '../../engine.ts';
-import { outOfMemory } from '../../host-data.ts';
+import { EngineError, outOfMemory } from '../../engine.ts';
 
 /** XLA appends whole modules to some messages. The error's `cause` keeps them. */
 const maxMessageLength = 800;

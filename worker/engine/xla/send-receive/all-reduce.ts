@@ -102,7 +102,7 @@ export class SendReceiveAllReduce implements DeviceAllReduce {
       const address = arena + offsets[at]!;
       const buffer = { id: this.#attempt(() => this.#client.native.view(address, type, shape)), type, shape };
       this.#addresses.set(buffer, address);
-      return { buffer, shape, dtype: 'float32', ref: undefined };
+      return { buffer, shape, dtype: 'float32' };
     });
   }
 

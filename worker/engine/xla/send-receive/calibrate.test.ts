@@ -18,7 +18,7 @@ function follows(constants: LinkConstants, failure?: Error) {
     prepareSteps: (next) => {
       plan = next;
     },
-    allocate: (types) => types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32', ref: undefined })),
+    allocate: (types) => types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32' })),
     start: ({ bucket }) => {
       const { stream, steps } = plan?.buckets[bucket] ?? assert.fail(`no bucket ${bucket}`);
       for (const step of steps) {

@@ -40,7 +40,7 @@ export function epilogue(product: Tensor, inputs: EpilogueInputs, attrs: Epilogu
   return { relu, relu6, elu, sigmoid }[activation](x);
 }
 
-/** See tfjs/fused-kernels/relu-grad.ts. */
+/** See tfjs/kernels/elementwise.ts. */
 export function reluGrad({ dy, dy2, y }: Inputs<'dy' | 'y', 'dy2'>, { limit }: { limit?: number } = {}): Tensor {
   const isPositive = compare(y, '>', 0);
   const isActive = limit === undefined ? isPositive : and(isPositive, compare(y, '<', limit));

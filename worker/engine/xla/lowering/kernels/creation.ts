@@ -1,7 +1,7 @@
 import { elementTypes } from '../../../computation.ts';
 import { nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
+import { fillUniform } from '../../../random.ts';
 import { type DType, elementsOf } from '../../../tensor.ts';
-import { fillUniform } from '../../../uniform.ts';
 import { add, and, binary, compare, min, mul, xor } from '../stablehlo/arithmetic.ts';
 import type { Builder, Tensor } from '../stablehlo/builder.ts';
 import { gather } from '../stablehlo/gather.ts';

@@ -56,7 +56,7 @@ function movingAverages(inputs: MovingStatistics & Statistics, { momentum }: Bat
   return [update(inputs.movingMean, inputs.mean), update(inputs.movingVariance, inputs.variance)];
 }
 
-/** See tfjs/fused-kernels/batch-norm.ts. */
+/** See tfjs/kernels/batch-norm.ts. */
 function batchNormTraining(
   inputs: BatchNormInputs & MovingStatistics,
   attrs: BatchNormAttrs,

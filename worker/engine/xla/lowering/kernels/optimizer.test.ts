@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import type { KernelCase } from '../../../testing/kernel-cases.ts';
-import { Norms } from '../../../tfjs/norms.ts';
-import { applyUpdate } from '../../../tfjs/optimizer.ts';
+import { applyUpdate, Norms } from '../../../tfjs/optimizer.ts';
 import { type OptimizerStep, slotNamesOf } from '../../../updates.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { assertClose, type HostTensor, openTestClient, runCases } from '../testing/run-cases.ts';

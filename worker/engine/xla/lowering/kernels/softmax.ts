@@ -36,7 +36,7 @@ function logLikelihoods(logits: Tensor, labels: Tensor): Tensor {
   return select(inBounds(labels, sizeOf(logits, 1)), logSoftmax(logits, selected), 0);
 }
 
-/** See tfjs/fused-kernels/softmax-cross-entropy.ts. */
+/** See tfjs/kernels/softmax-cross-entropy.ts. */
 function crossEntropy({ logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): Tensor {
   const losses = negate(logLikelihoods(logits, labels));
   return mean(mask === undefined ? losses : select(reshape(mask, losses.shape), losses, 0), [0]);

@@ -5,7 +5,6 @@ import type { Engine } from '../../../engine.ts';
 import { openEngine } from '../../../open.ts';
 import { cases } from '../../../testing/kernel-cases.ts';
 import { testSettings } from '../../../testing/native-setup.ts';
-import { unsupportedKernels } from '../../../tfjs/wasm-kernels/table.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { additionalCases } from '../testing/cases.ts';
 import { assertClose, type HostTensor, openTestClient, runCases, runReference } from '../testing/run-cases.ts';
@@ -20,10 +19,10 @@ describe('the table of lowerings', () => {
   it('has every kernel that capture can record', async () => {
     await shapeBackends();
     const decomposed = /3D|^(DepthToSpace|FlipLeftRight|GatherNd|ScatterNd|StridedSlice)$/;
-    const rejected = /^(NonMaxSuppression|Sparse|String|Unique$)/;
+    const rejected = /^(Dilation2D|NonMaxSuppression|Sparse|String|Unique$)/;
     const recordable = getKernelsForBackend('hayate-capture')
       .map(({ kernelName }) => kernelName)
-      .filter((name) => !decomposed.test(name) && !rejected.test(name) && !unsupportedKernels.has(name));
+      .filter((name) => !decomposed.test(name) && !rejected.test(name));
     assert.ok(recordable.includes('BatchNormTraining'));
     assert.deepEqual(
       recordable.filter((name) => !lowerings.has(name)),

@@ -15,7 +15,7 @@ import { shapes } from './shape.ts';
 import { softmaxes } from './softmax.ts';
 import { warps } from './warp.ts';
 
-/** By kernel name: those of TensorFlow.js, of tfjs/fused-kernels and of the segment planner. */
+/** By kernel name: those of TensorFlow.js, of tfjs/kernels and of the segment planner. */
 export const lowerings: ReadonlyMap<string, Lowering> = new Map(
   [
     activations,

@@ -1,11 +1,13 @@
+import type { HostData } from '../../tensor.ts';
+
 /**
  * Transposes a matrix in tiles that fit in the L1 cache: `target[c][r] = source[r][c]`. Either matrix may be a strided
  * view that starts at element `at`, with rows `rowStride` elements apart.
  */
 export function transpose(
-  source: Float32Array,
+  source: HostData,
   from: { at: number; rowStride: number },
-  target: Float32Array,
+  target: HostData,
   to: { at: number; rowStride: number },
   rows: number,
   columns: number,
@@ -19,13 +21,13 @@ export function transpose(
         let read = from.at + rowTile * from.rowStride + c;
         let write = to.at + c * to.rowStride + rowTile;
         for (let r = rowTile; r < lastRow; r++, read += from.rowStride, write++) {
-          target[write] = source[read] as number;
+          target[write] = source[read]!;
         }
       }
     }
   }
 }
 
-export function copyRow(source: Float32Array, from: number, target: Float32Array, to: number, length: number): void {
-  for (let i = 0; i < length; i++) target[to + i] = source[from + i] as number;
+export function copyRow(source: HostData, from: number, target: HostData, to: number, length: number): void {
+  for (let i = 0; i < length; i++) target[to + i] = source[from + i]!;
 }

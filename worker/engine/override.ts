@@ -1,0 +1,9 @@
+/**
+ * Replaces properties of `target` until the result is disposed, as in `using _ = override(Math, { random })`.
+ * TensorFlow.js has no hooks for most of what capture needs to observe or change.
+ */
+export function override<T extends object>(target: T, replacements: Partial<T>): Disposable {
+  const originals = Object.fromEntries(Object.keys(replacements).map((key) => [key, Reflect.get(target, key)]));
+  Object.assign(target, replacements);
+  return { [Symbol.dispose]: () => void Object.assign(target, originals) };
+}

@@ -1,0 +1,101 @@
+import type { TensorInfo } from '@tensorflow/tfjs-core';
+import type { Device, Inputs, Kernels } from '../device.ts';
+
+/**
+ * Batch normalization in training, over all axes but the last (Ioffe and Szegedy, 2015).
+ *
+ * Inputs: x […, C]; gamma, beta, movingMean and movingVariance [C]; and optionally residual […, C], which is added to
+ * the result. The attribute `activation` may be relu, which is applied last.
+ *
+ * Outputs: y […, C]; mean and biased variance of the batch [C], for the gradient; new moving mean and variance [C].
+ */
+function batchNorm(
+  device: Device,
+  inputs: Inputs<'x' | 'gamma' | 'beta' | 'movingMean' | 'movingVariance', 'residual'>,
+  { epsilon, momentum, activation }: { epsilon: number; momentum: number; activation?: string },
+): TensorInfo[] {
+  const y = device.allocate(inputs.x.shape);
+  const perChannel = Array.from({ length: 4 }, () => device.allocate(inputs.gamma.shape));
+  if (!device.computes) return [y, ...perChannel];
+  const [x, target, residual] = [
+    device.floats(inputs.x),
+    device.floats(y),
+    inputs.residual && device.floats(inputs.residual),
+  ];
+  const { mean, variance } = statisticsOf(x, device.floats(inputs.gamma).length);
+  const moved = (average: TensorInfo, current: Float64Array) =>
+    device.floats(average).map((value, c) => value - (value - current[c]!) * (1 - momentum));
+  const statistics = [mean, variance, moved(inputs.movingMean, mean), moved(inputs.movingVariance, variance)];
+  statistics.forEach((values, at) => device.floats(perChannel[at]!).set(values));
+  const scale = scales(device.floats(inputs.gamma), variance, epsilon);
+  const shift = Float64Array.from(device.floats(inputs.beta), (beta, c) => beta - mean[c]! * scale[c]!);
+  const [channels, isRectified] = [scale.length, activation === 'relu'];
+  for (let at = 0; at < x.length; at += channels) {
+    for (let c = 0; c < channels; c++) {
+      const own = x[at + c]! * scale[c]! + shift[c]!;
+      const value = residual === undefined ? own : Math.fround(own) + residual[at + c]!;
+      target[at + c] = isRectified && value < 0 ? 0 : value;
+    }
+  }
+  return [y, ...perChannel];
+}
+
+/**
+ * Computes dx, dgamma and dbeta from dy, x, gamma and the batch statistics. If the input `y` is given, dy is first
+ * masked by y > 0 to differentiate the fused ReLU.
+ */
+function batchNormGrad(
+  device: Device,
+  inputs: Inputs<'dy' | 'x' | 'gamma' | 'mean' | 'variance', 'y'>,
+  { epsilon }: { epsilon: number },
+): TensorInfo[] {
+  const outputs = [inputs.x, inputs.gamma, inputs.gamma].map(({ shape }) => device.allocate(shape));
+  if (!device.computes) return outputs;
+  const [dx, dgamma, dbeta] = outputs.map((info) => device.floats(info)) as [Float32Array, Float32Array, Float32Array];
+  const [x, mean, variance] = [device.floats(inputs.x), device.floats(inputs.mean), device.floats(inputs.variance)];
+  const [unmasked, y] = [device.floats(inputs.dy), inputs.y && device.floats(inputs.y)];
+  const dy = y === undefined ? unmasked : unmasked.map((value, at) => (y[at]! > 0 ? value : 0));
+  const channels = mean.length;
+  const [sum, product] = [new Float64Array(channels), new Float64Array(channels)];
+  for (let at = 0; at < x.length; at += channels) {
+    for (let c = 0; c < channels; c++) {
+      sum[c]! += dy[at + c]!;
+      product[c]! += dy[at + c]! * (x[at + c]! - mean[c]!);
+    }
+  }
+  const scale = scales(device.floats(inputs.gamma), variance, epsilon);
+  const rows = x.length / channels;
+  // dx = scale · (dy − mean(dy) − (x − mean) · mean(dy · (x − mean)) / (variance + epsilon)), as slope · x + offset
+  const slope = product.map((value, c) => (-scale[c]! * value) / rows / (variance[c]! + epsilon));
+  const offset = sum.map((value, c) => (-scale[c]! * value) / rows);
+  for (let at = 0; at < x.length; at += channels) {
+    for (let c = 0; c < channels; c++)
+      dx[at + c] = scale[c]! * dy[at + c]! + slope[c]! * (x[at + c]! - mean[c]!) + offset[c]!;
+  }
+  dbeta.set(sum);
+  dgamma.set(product.map((value, c) => value / Math.sqrt(variance[c]! + epsilon)));
+  return outputs;
+}
+
+/** Uses two passes, because the one-pass formula loses the variance to cancellation when the mean is large. */
+function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; variance: Float64Array } {
+  const rows = x.length / channels;
+  const [mean, variance] = [new Float64Array(channels), new Float64Array(channels)];
+  for (let at = 0; at < x.length; at += channels) for (let c = 0; c < channels; c++) mean[c]! += x[at + c]!;
+  for (let c = 0; c < channels; c++) mean[c]! /= rows;
+  for (let at = 0; at < x.length; at += channels) {
+    for (let c = 0; c < channels; c++) {
+      const distance = x[at + c]! - mean[c]!;
+      variance[c]! += distance * distance;
+    }
+  }
+  for (let c = 0; c < channels; c++) variance[c]! /= rows;
+  return { mean, variance };
+}
+
+/** gamma / √(variance + epsilon). */
+function scales(gamma: Float32Array, variance: ArrayLike<number>, epsilon: number): Float64Array {
+  return Float64Array.from(gamma, (value, c) => value / Math.sqrt(variance[c]! + epsilon));
+}
+
+export const batchNorms: Kernels = { BatchNormTraining: batchNorm, BatchNormTrainingGrad: batchNormGrad };

@@ -1,0 +1,37 @@
+import type { TensorInfo } from '@tensorflow/tfjs-core';
+import type { DType } from '../../tensor.ts';
+import type { Device, Inputs, Kernels } from '../device.ts';
+import type { WasmDevice } from '../wasm.ts';
+
+/**
+ * ReLU gradient, computed from the output so that the input need not be saved: y > 0 ? dy + dy2 : 0, with `dy2`
+ * optional. For Relu6, `limit` is 6 and the mask also requires y < limit.
+ */
+export function reluGrad(device: Device, inputs: Inputs<'dy' | 'y', 'dy2'>, attrs: { limit?: number }): TensorInfo {
+  return device.compute(inputs.dy.shape, (target) => {
+    const [dy, y, dy2] = [device.floats(inputs.dy), device.floats(inputs.y), inputs.dy2 && device.floats(inputs.dy2)];
+    const upstream = dy2 === undefined ? dy : dy.map((value, at) => value + dy2[at]!);
+    const { limit = Infinity } = attrs;
+    // Branch-free: activation signs are unpredictable, and a misprediction costs as much as ten multiplications.
+    for (let i = 0; i < target.length; i++) target[i] = upstream[i]! * (Number(y[i]! > 0) * Number(y[i]! < limit));
+  });
+}
+
+function map(device: Device, x: TensorInfo, dtype: DType, formula: (value: number) => number): TensorInfo {
+  return device.compute(x.shape, (target) => target.set(device.view(x).map(formula)), dtype);
+}
+
+export const elementwise: Kernels<WasmDevice> = {
+  // Casts every nonzero value to true. The stock kernel truncates to the lowest byte.
+  Cast: (device, { x }: Inputs<'x'>, { dtype }: { dtype: DType }) => {
+    if (dtype === x.dtype) return device.alias(x);
+    // The stock kernel converts in JavaScript, even in a dry run.
+    if (dtype !== 'bool' && device.computes) return device.call('Cast', { x }, { dtype });
+    return map(device, x, dtype, (value) => Number(value !== 0));
+  },
+  // The stock kernel reinterprets integer bits as floats.
+  ClipByValue: (device, { x }: Inputs<'x'>, attrs: { clipValueMin: number; clipValueMax: number }) => {
+    if (x.dtype !== 'int32') return device.call('ClipByValue', { x }, attrs);
+    return map(device, x, 'int32', (value) => Math.min(Math.max(value, attrs.clipValueMin), attrs.clipValueMax));
+  },
+};

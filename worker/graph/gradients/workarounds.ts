@@ -1,0 +1,71 @@
+import { type Tensor, tf } from '../../engine/tf.ts';
+import { type Attrs, type Decomposition, run } from './rule.ts';
+
+/** The WASM backend broadcasts alpha only along leading axes, so other cases are broadcast explicitly. */
+const prelu: Decomposition = ({ x, alpha }) => {
+  const [shape, alphaShape] = [x as Tensor, alpha as Tensor].map((tensor) => tensor.shape) as [number[], number[]];
+  const first = alphaShape.findIndex((size) => size !== 1);
+  const last = first === -1 ? [] : alphaShape.slice(first);
+  if (last.join() === shape.slice(shape.length - last.length).join()) return undefined;
+  return tf.prelu(x as Tensor, tf.broadcastTo(alpha as Tensor, shape));
+};
+
+/** The stock gradient fails without a scale. */
+const batchNorm: Decomposition = (inputs, attrs) => {
+  if (inputs['scale']) return undefined;
+  return run('FusedBatchNorm', { ...inputs, scale: tf.onesLike(inputs['variance'] as Tensor) }, attrs);
+};
+
+/** The stock gradient fails for negative axes. */
+const product: Decomposition = ({ x }, attrs) => {
+  const axis = tf.util.parseAxisParam((attrs['axis'] ?? null) as never, (x as Tensor).shape);
+  if (axis.join() === [attrs['axis']].flat().join()) return undefined;
+  return run('Prod', { x: x as Tensor }, { ...attrs, axis });
+};
+
+type Sides = [number, number][];
+
+/** Explicit [before, after] padding per axis, or undefined for 'same' and 'valid'. */
+function sidesOf({ pad, dataFormat }: Attrs): Sides | undefined {
+  if (typeof pad === 'string') return undefined;
+  if (typeof pad !== 'number') return pad as Sides;
+  const both: Sides = [
+    [pad, pad],
+    [pad, pad],
+  ];
+  return dataFormat === 'NCHW' ? [[0, 0], [0, 0], ...both] : [[0, 0], ...both, [0, 0]];
+}
+
+/** Pads the input explicitly and then runs the kernel with 'valid' padding. */
+const onPadded =
+  (name: string, value = 0): Decomposition =>
+  (inputs, attrs) => {
+    const sides = sidesOf(attrs);
+    if (sides === undefined) return undefined;
+    const x = tf.pad(inputs['x'] as Tensor, sides, value);
+    return run(name, { ...inputs, x }, { ...attrs, pad: 'valid' });
+  };
+
+/** Average pooling that excludes the padding from the count. */
+const mean: Decomposition = ({ x }, attrs) => {
+  const sides = sidesOf(attrs);
+  if (sides === undefined) return undefined;
+  const pooled = (image: Tensor) => run('AvgPool', { x: tf.pad(image, sides) }, { ...attrs, pad: 'valid' });
+  return tf.div(pooled(x as Tensor), pooled(tf.onesLike(x as Tensor)));
+};
+
+/** Workarounds for kernels that fail or return wrong results for certain operands. */
+export const workarounds: Readonly<Record<string, Decomposition>> = {
+  // With numeric padding, as in PyTorch, TensorFlow.js confuses the filter's height and width, which makes the engines
+  // read the wrong memory.
+  AvgPool: mean,
+  Conv2D: onPadded('Conv2D'),
+  DepthwiseConv2dNative: onPadded('DepthwiseConv2dNative'),
+  MaxPool: onPadded('MaxPool', -3.4e38),
+
+  FusedBatchNorm: batchNorm,
+  Prelu: prelu,
+  Prod: product,
+  // TensorFlow returns zeros for integers.
+  Round: ({ x }) => (x?.dtype === 'float32' ? undefined : tf.cast(x as Tensor, 'int32')),
+};
