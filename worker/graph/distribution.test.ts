@@ -19,4 +19,13 @@ describe('distributionOf', () => {
       }
     }
   });
+
+  it('accepts parameters with many digits, such as the standard deviation of gaussianDropout', () => {
+    for (const stddev of [Math.sqrt(0.6 / 0.4), Math.SQRT2, 1 / 3]) {
+      const found = distributionOf(tf.randomNormal([1000], 1, stddev, 'float32', 0.5).dataSync() as Float32Array, 0.5);
+      assert.ok(
+        found.kind === 'normal' && Math.abs(found.stddev / stddev - 1) < 1e-5 && Math.abs(found.mean - 1) < 1e-5,
+      );
+    }
+  });
 });

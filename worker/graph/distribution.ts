@@ -30,10 +30,13 @@ function fit(sample: Float32Array, reference: Tensor): { factor: number; offset:
   const spread = (standard[high] as number) - (standard[low] as number);
   const factor = spread === 0 ? 1 : ((sample[high] as number) - (sample[low] as number)) / spread;
   const exact = spread === 0 ? 0 : (sample[low] as number) - factor * (standard[low] as number);
-  const nice = { factor: rounded(factor), offset: rounded(exact) };
   const tolerance = 1e-5 * (Math.abs(factor) + Math.abs(exact) + 1e-30);
-  const fits = sample.every((x, i) => Math.abs(x - nice.factor * (standard[i] as number) - nice.offset) <= tolerance);
-  return fits ? nice : undefined;
+  const nice = { factor: rounded(factor), offset: rounded(exact) };
+  // A computed parameter, such as a square root, needs all its digits. Two values would fit any distribution that way.
+  const candidates = sample.length > 2 ? [nice, { factor, offset: exact }] : [nice];
+  return candidates.find((fitted) =>
+    sample.every((x, i) => Math.abs(x - fitted.factor * standard[i]! - fitted.offset) <= tolerance),
+  );
 }
 
 function extremes(values: Float32Array): [number, number] {

@@ -11,13 +11,13 @@ import { applyMean, applyUpdate, Norms } from './optimizer.ts';
 /** Calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a tape. */
 export class KernelEngine implements EagerEngine {
   readonly name: EngineName;
-  readonly #device: Device;
-  readonly #norms = new Norms();
-  #marks: number[] = [];
+  private readonly device: Device;
+  private readonly norms = new Norms();
+  private marks: number[] = [];
 
   constructor(device: Device) {
     this.name = device.name;
-    this.#device = device;
+    this.device = device;
   }
 
   upload(data: HostData, shape: readonly number[], dtype: DType): Handle {
@@ -25,16 +25,16 @@ export class KernelEngine implements EagerEngine {
       const expected = `a tensor of shape [${shape.join(', ')}]`;
       throw new EngineError('kernelFailed', `${data.length} elements do not match ${expected}`);
     }
-    return attempt('upload', () => handleOf(this.#device.allocate(shape, dtype, ofType(data, dtype))));
+    return attempt('upload', () => handleOf(this.device.allocate(shape, dtype, ofType(data, dtype))));
   }
 
   run({ kernel, attrs }: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[] {
     const infos = mapInputs({ inputs }, infoOf);
-    return attempt(kernel, () => [runKernel(this.#device, kernel, infos, attrs)].flat().map(handleOf));
+    return attempt(kernel, () => [runKernel(this.device, kernel, infos, attrs)].flat().map(handleOf));
   }
 
   runBytes(call: KernelCall, shapes: (id: number) => { shape: readonly number[]; dtype: DType }): number {
-    return this.#device.withScratch((device) => {
+    return this.device.withScratch((device) => {
       const inputs = mapInputs(call, (id) => device.allocate(shapes(id).shape, shapes(id).dtype));
       const before = device.meter.live;
       attempt(call.kernel, () => runKernel(device, call.kernel, inputs, call.attrs));
@@ -43,18 +43,18 @@ export class KernelEngine implements EagerEngine {
   }
 
   free(handle: Handle): void {
-    this.#device.release(infoOf(handle));
+    this.device.release(infoOf(handle));
   }
 
   read(handle: Handle): HostData {
-    return this.#device.view(infoOf(handle)).slice();
+    return this.device.view(infoOf(handle)).slice();
   }
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
     const { length } = target;
     if (handle.dtype !== 'float32' || first < 0 || first + length > elementsOf(handle.shape))
       throw new EngineError('kernelFailed', `cannot read ${length} float32 elements at offset ${first} of this tensor`);
-    target.set(this.#partOf(handle, first, target));
+    target.set(this.partOf(handle, first, target));
     return 0;
   }
 
@@ -66,16 +66,16 @@ export class KernelEngine implements EagerEngine {
     step: OptimizerStep,
     first = 0,
   ): boolean {
-    const numbers = this.#numbersOf(reduced);
-    const partOf = (handle: Handle) => this.#partOf(handle, first, numbers);
-    this.#device.invalidate?.(infoOf(variable));
-    return applyUpdate(partOf(variable), slots.map(partOf), numbers, scale, step, this.#norms);
+    const numbers = this.numbersOf(reduced);
+    const partOf = (handle: Handle) => this.partOf(handle, first, numbers);
+    this.device.invalidate?.(infoOf(variable));
+    return applyUpdate(partOf(variable), slots.map(partOf), numbers, scale, step, this.norms);
   }
 
   average(variable: Handle, reduced: ReducedGradient, scale: number, first = 0): boolean {
-    const numbers = this.#numbersOf(reduced);
-    this.#device.invalidate?.(infoOf(variable));
-    return applyMean(this.#partOf(variable, first, numbers), numbers, scale);
+    const numbers = this.numbersOf(reduced);
+    this.device.invalidate?.(infoOf(variable));
+    return applyMean(this.partOf(variable, first, numbers), numbers, scale);
   }
 
   deviceMemory(): undefined {
@@ -83,46 +83,46 @@ export class KernelEngine implements EagerEngine {
   }
 
   addressRangeOf(handle: Handle): AddressRange | undefined {
-    const address = this.#device.addressOf?.(infoOf(handle));
+    const address = this.device.addressOf?.(infoOf(handle));
     return address === undefined ? undefined : { address, bytes: bytesOf(handle) };
   }
 
   liveBytes(): number {
-    return this.#device.meter.live;
+    return this.device.meter.live;
   }
 
   peakBytes(): number {
-    return this.#device.meter.peak;
+    return this.device.meter.peak;
   }
 
   resetPeak(): void {
-    this.#device.meter.peak = this.#device.meter.live;
+    this.device.meter.peak = this.device.meter.live;
   }
 
   mark(): number {
-    return this.#marks.push(performance.now()) - 1;
+    return this.marks.push(performance.now()) - 1;
   }
 
   between(from: number, to: number): number {
-    const [start, end] = [this.#marks[from], this.#marks[to]];
+    const [start, end] = [this.marks[from], this.marks[to]];
     if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
     return end - start;
   }
 
   clearMarks(): void {
-    this.#marks = [];
+    this.marks = [];
   }
 
   dispose(): void {
     // Nothing to release: buffers are freed with their last handle, and the backend is shared by the process.
   }
 
-  #numbersOf(reduced: ReducedGradient): Float32Array {
-    return reduced instanceof Float32Array ? reduced : this.#device.floats(infoOf(reduced));
+  private numbersOf(reduced: ReducedGradient): Float32Array {
+    return reduced instanceof Float32Array ? reduced : this.device.floats(infoOf(reduced));
   }
 
-  #partOf(handle: Handle, first: number, { length }: Float32Array): Float32Array {
-    return this.#device.floats(infoOf(handle)).subarray(first, first + length);
+  private partOf(handle: Handle, first: number, { length }: Float32Array): Float32Array {
+    return this.device.floats(infoOf(handle)).subarray(first, first + length);
   }
 }
 
