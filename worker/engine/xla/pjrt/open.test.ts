@@ -47,6 +47,16 @@ describe(`openPjrtClient ${device === 'gpu' ? '@gpu' : '@native'}`, function () 
     assert.throws(() => open(plugin, device === 'gpu' ? 'cpu' : 'gpu'), { code, message: /it is not a [CG]PU plugin/ });
   });
 
+  it('sets environment variables while another thread reads them', () => {
+    const setter = `import('${import.meta.resolve('../../install/xla/load.ts')}').then(({ loadPlugin }) => {
+      const { addon } = loadPlugin('${device}', process.env);
+      for (let at = 0; at < 3000; at++) addon.setEnvironment('VARIABLE_' + at, 'set');
+    })`;
+    const reader = `new worker_threads.Worker(process.argv[1], { eval: true }); while (!process.env.VARIABLE_2999);`;
+    const { status, signal } = spawnSync(process.execPath, ['-e', reader, setter], { timeout: 50_000 });
+    assert.deepEqual([status, signal], [0, null]);
+  });
+
   it('reports out of memory in a dependent download', () => {
     const client = openPjrtClient(device, process.env);
     // More than any GPU has, or than the address space of a process.

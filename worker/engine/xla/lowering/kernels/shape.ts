@@ -1,6 +1,6 @@
 import { backend_util, slice_util, util } from '@tensorflow/tfjs-core';
 import { elementsOf } from '../../../tensor.ts';
-import { compare, select } from '../stablehlo/arithmetic.ts';
+import { compare, mul, select } from '../stablehlo/arithmetic.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import {
   broadcast,
@@ -96,8 +96,15 @@ function rowOf({ x, index }: Inputs<'x' | 'index'>): Tensor {
 }
 
 /** Replaces that row with one of shape `[1, columns]`. It runs in place if `x` is donated. */
-function updateRow({ x, row, index }: Inputs<'x' | 'row' | 'index'>): Tensor {
-  return x.builder.op('dynamic_update_slice', [x, row, index, x.builder.constant(0, 'i32')], x);
+function updateRow(
+  { x, row, index }: Inputs<'x' | 'row' | 'index'>,
+  _: unknown,
+  { platform, builder }: Context,
+): Tensor {
+  if (platform !== 'cpu') return builder.op('dynamic_update_slice', [x, row, index, builder.constant(0, 'i32')], x);
+  // `x` is a reshaped vector, which XLA's CPU plugin would copy before and after the update.
+  const [whole, part] = [x, row].map((each) => reshape(each, [elementsOf(each.shape)])) as [Tensor, Tensor];
+  return reshape(builder.op('dynamic_update_slice', [whole, part, mul(index, part.shape[0]!)], whole), x.shape);
 }
 
 /**
@@ -108,7 +115,8 @@ function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Contex
   const length = tensors.reduce((sum, { shape }) => sum + shape[0]!, 0);
   const isLargeVector = tensors[0].shape.length === 1 && length >= minCopiedElements;
   if (platform !== 'cpu' || !isLargeVector) return concatenate(tensors, axisOf(axis, tensors[0].shape.length));
-  let [whole, offset] = [builder.constant(0, widestType(tensors), [length]), 0];
+  // Otherwise XLA turns the first update into a padding, which is as slow.
+  let [whole, offset] = [materialize(builder.constant(0, widestType(tensors), [length])), 0];
   for (const part of tensors) {
     whole = builder.op(
       'dynamic_update_slice',
