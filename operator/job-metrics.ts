@@ -8,7 +8,7 @@ import {
 } from '@hayate/crds/trainingjob.ts';
 import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
-import type { Pod } from './kube/core.ts';
+import { hasEnded, type Pod } from './kube/core.ts';
 import { keyOf } from './kube/object.ts';
 import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
@@ -103,8 +103,7 @@ function observer(
 
 /** GPUs allocated to pods that are scheduled and have not terminated. */
 function allocatedGpus(pods: readonly Pod[], workers: Workers): number {
-  const isTerminated = ({ status }: Pod) => status?.phase === 'Succeeded' || status?.phase === 'Failed';
-  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !isTerminated(pod));
+  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod));
   // The operator cannot read ResourceClaims, but each process uses one GPU.
   if (claimsGpus(workers)) return holding.length * workers.processesPerWorker;
   const resourceName = acceleratorOf(workers);

@@ -92,3 +92,8 @@ export interface CoreEvent extends KubeObject {
   reportingComponent: string;
   reportingInstance: string;
 }
+
+/** True if all containers of the pod have exited for good. */
+export function hasEnded({ status }: Pod): boolean {
+  return status?.phase === 'Succeeded' || status?.phase === 'Failed';
+}

@@ -1,5 +1,5 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import type { Pod } from '../kube/core.ts';
+import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
@@ -85,7 +85,7 @@ export function isOnLostNode({ status }: Pod): boolean {
 function isTerminated(pod: Pod): boolean {
   const { deletionTimestamp, finalizers = [] } = pod.metadata;
   if (deletionTimestamp === undefined || finalizers.length === 0) return false;
-  return /^(Failed|Succeeded)$/.test(pod.status?.phase ?? '') || scheduledMs(pod) === undefined;
+  return hasEnded(pod) || scheduledMs(pod) === undefined;
 }
 
 function overdue({ metadata, spec }: Pod, dueMs: number, forceMs: number): DesiredCondition {

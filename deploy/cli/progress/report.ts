@@ -46,6 +46,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
   if (first === undefined) {
     return [`${state.name} finished in ${formatSeconds(seconds)}; its workers left no report`];
   }
+  const { sharding = 'None' } = state.report ?? {};
   return [
     headline(result, first),
     '',
@@ -56,6 +57,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     row('weights', weightsText(first, ranks)),
     ...communicationRows(first, ranks),
     ...memoryRows(first, ranks),
+    ...(sharding === 'None' ? [] : [row('sharding', sharding)]),
     row('restarts', state.restarts === 0 ? 'none' : restartsText(state)),
     ...(first.warnings ?? []).map(({ message }) => row('warning', message)),
     ...modelRows(state, first, shown),

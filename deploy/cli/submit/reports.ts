@@ -62,6 +62,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(weightsDigest !== undefined && { weightsDigest }),
     ...(validation !== undefined && { validation: inNumbers(validation) }),
     ...(best !== undefined && { best: inNumbers(best) }),
+    ...(progress.sharding !== undefined && { sharding: progress.sharding }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
     ...(network?.busBytesPerSecond !== undefined && {
       network: { ...network, busBytesPerSecond: Number(network.busBytesPerSecond) },

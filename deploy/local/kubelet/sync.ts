@@ -1,3 +1,4 @@
+import { hasEnded } from '@hayate/operator/kube/core.ts';
 import type { Grant } from './gpus.ts';
 import type { Pod } from './pod.ts';
 
@@ -67,7 +68,7 @@ export function planSync(
   switch (process.kind) {
     case 'none':
       if (deleting) return { actions: [{ kind: 'finalize' }] };
-      if (isOver(pod)) return { actions: [] };
+      if (hasEnded(pod)) return { actions: [] };
       return {
         actions: grant.ok ? [{ kind: 'start' }, { kind: 'report' }] : [{ kind: 'wait', message: grant.message }],
       };
@@ -93,8 +94,4 @@ function planStop(pod: Pod, process: RunningProcess, nowMs: number): SyncPlan {
 
 function killOnce(process: RunningProcess): SyncPlan {
   return { actions: process.killed === true ? [] : [{ kind: 'kill' }] };
-}
-
-function isOver(pod: Pod): boolean {
-  return pod.status?.phase === 'Succeeded' || pod.status?.phase === 'Failed';
 }

@@ -1,7 +1,7 @@
 import path from 'node:path/posix';
 import { isS3Url, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import type { Pod } from '../../kube/core.ts';
+import { hasEnded, type Pod } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
@@ -46,9 +46,8 @@ export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | u
   const claimName = claimOf(pod);
   if (claimName === undefined || nodeName === undefined) return undefined;
   const user = others().find((other) => {
-    const isTerminated = other.status?.phase === 'Succeeded' || other.status?.phase === 'Failed';
     const isElsewhere = other.spec.nodeName !== undefined && other.spec.nodeName !== nodeName;
-    return !isTerminated && isElsewhere && claimOf(other) === claimName;
+    return !hasEnded(other) && isElsewhere && claimOf(other) === claimName;
   });
   if (user === undefined) return undefined;
   return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be attached to only one node`;

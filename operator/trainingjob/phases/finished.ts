@@ -1,5 +1,5 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import type { Pod } from '../../kube/core.ts';
+import { hasEnded, type Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
@@ -39,7 +39,7 @@ export function cleanUp(observed: Observed, job: Job): Plan {
 }
 
 function isUnfinished(pod: Pod, nowMs: number): boolean {
-  if (pod.status?.phase === 'Succeeded' || pod.status?.phase === 'Failed') return false;
+  if (hasEnded(pod)) return false;
   const state = workerState(pod, nowMs);
   const hasExited = state.kind === 'succeeded' || (state.kind === 'failed' && state.termination.exitCode !== undefined);
   return !hasExited || pod.spec.containers.length > 1;

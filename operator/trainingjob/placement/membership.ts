@@ -1,4 +1,4 @@
-import type { Pod } from '../../kube/core.ts';
+import { hasEnded, type Pod } from '../../kube/core.ts';
 import { conditionOf, isFinished, warning } from '../conditions.ts';
 import type { Action, Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
@@ -43,6 +43,6 @@ export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
 }
 
 /** True if the pod has neither terminated nor been deleted. */
-export function isActive({ metadata, status }: Pod): boolean {
-  return metadata.deletionTimestamp === undefined && status?.phase !== 'Failed' && status?.phase !== 'Succeeded';
+export function isActive(pod: Pod): boolean {
+  return pod.metadata.deletionTimestamp === undefined && !hasEnded(pod);
 }

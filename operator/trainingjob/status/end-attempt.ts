@@ -66,13 +66,8 @@ export function fail(observed: Observed, reason: ConditionReason, message: strin
 export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
   const delayMs = rescheduleDelayMs(job, observed.status.attempt ?? 0);
   const nextTime = new Date(observed.nowMs + delayMs).toISOString();
-  return restartUncounted(
-    observed,
-    job,
-    'PartiallyScheduled',
-    `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`,
-    nextTime,
-  );
+  const message = `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`;
+  return restartUncounted(observed, job, 'PartiallyScheduled', message, nextTime);
 }
 
 /** Ends an attempt that blocks other jobs. A yield is part of queueing, so `status.restarts` does not count it. */
@@ -89,13 +84,13 @@ export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan
 /** Ends an attempt whose pending pods would wait for their PodGroup forever. Not counted as a failure. */
 export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
   const message = 'the PodGroup API is no longer available; restarting all workers';
-  return restartUncounted(observed, job, 'GangSchedulerUnavailable', message, new Date(observed.nowMs).toISOString());
+  return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
 }
 
 /** Ends an attempt that does not fit without its avoided nodes, since pod affinity is immutable. Not counted. */
 export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly string[]): Plan {
   const message = `the workers are unschedulable without ${names.join(', ')}; the next attempt may use these nodes despite recent failures`;
-  const plan = restartUncounted(observed, job, avoidedNodesNeeded, message, new Date(observed.nowMs).toISOString());
+  const plan = restartUncounted(observed, job, avoidedNodesNeeded, message);
   const recovery = observed.status.recovery && keepRunningPods(observed, job);
   return recovery ? { ...plan, status: { ...plan.status, recovery } } : plan;
 }
@@ -103,19 +98,19 @@ export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly 
 /** Falls back to recreating the group. Not counted as another failure. */
 export function abandonRecovery(observed: Observed, job: Job, why: string): Plan {
   const message = `attempt ${observed.status.attempt}: the workers cannot rejoin: ${why}; restarting all workers`;
-  return restartUncounted(observed, job, 'RecoveryFailed', message, new Date(observed.nowMs).toISOString());
+  return restartUncounted(observed, job, 'RecoveryFailed', message);
 }
 
 /** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */
 export function rescale(observed: Observed, job: Job): Plan {
   const message = `workers.replicas is now ${job.spec.workers.replicas}; restarting all workers`;
-  return restartUncounted(observed, job, 'Scaled', message, new Date(observed.nowMs).toISOString());
+  return restartUncounted(observed, job, 'Scaled', message);
 }
 
 /** Ends an attempt whose pods cannot be created, because the status was overwritten. Not counted as a failure. */
 export function restartForCredentials(observed: Observed, job: Job): Plan {
   const message = 'status.credentials is missing; restarting all workers with a new Secret';
-  return restartUncounted(observed, job, 'CredentialsMissing', message, new Date(observed.nowMs).toISOString());
+  return restartUncounted(observed, job, 'CredentialsMissing', message);
 }
 
 export function restartUncounted(
@@ -123,7 +118,7 @@ export function restartUncounted(
   job: Job,
   reason: ConditionReason,
   message: string,
-  nextTime: string,
+  nextTime = new Date(observed.nowMs).toISOString(),
 ): Plan {
   const { status } = observed;
   const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };

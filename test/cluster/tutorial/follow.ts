@@ -56,7 +56,10 @@ const blocks = tutorialBlocks(tutorial, 'sh');
 for (const block of blocks.slice(0, -3)) await shell(block);
 const [submit, kill, talk] = blocks.slice(-3) as [string, string, string];
 const [submitted] = await Promise.all([shell(submit), shell(kill)]);
-assert.match(submitted, /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks/);
+assert.match(
+  submitted,
+  /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks[^]*sharding +Full/,
+);
 const answer = await shell(talk);
 assert.ok(answer.endsWith(tutorialBlocks(tutorial, 'text')[0]!), answer);
 
