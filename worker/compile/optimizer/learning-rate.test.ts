@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { LearningRate } from '../../program/optimizer.ts';
-import { learningRateAt } from './update-schedule.ts';
+import { learningRateAt } from './learning-rate.ts';
 
 describe('learningRateAt', () => {
   const ratesOf = (rate: LearningRate, steps = 8) =>

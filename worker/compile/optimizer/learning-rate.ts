@@ -1,0 +1,27 @@
+import type { LearningRate } from '../../program/optimizer.ts';
+import { callProgram, ProgramError, textOf } from '../../program/program-error.ts';
+
+/**
+ * The learning rate after `step` of `steps` optimizer updates.
+ * @param decayShift see `TrainingState`
+ * @throws ProgramError if a function returns an invalid rate
+ */
+export function learningRateAt(rate: LearningRate, step: number, steps: number, decayShift = 0): number {
+  if (typeof rate === 'number') return rate;
+  if (typeof rate === 'function') {
+    const returned: unknown = callProgram('learningRate', () => rate(step));
+    if (typeof returned === 'number' && Number.isFinite(returned) && returned >= 0) return returned;
+    const problem = `learningRate must return a number of at least 0; for step ${step} it returned ${textOf(returned)}`;
+    throw new ProgramError('badOptimizer', problem);
+  }
+  const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
+  const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
+  // A decay that was shifted has begun, even if the share of a longer job would still be warming up.
+  if (step < warmupSteps && decayShift === 0) return (peak * (step + 1)) / warmupSteps;
+  if (decay === undefined) return peak;
+  if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;
+  const decayStart = warmupSteps + decayShift;
+  const share = step >= totalSteps && step > decayStart ? 1 : (step - decayStart) / (totalSteps - decayStart || 1);
+  const left = decay === 'linear' ? 1 - share : (1 + Math.cos(Math.PI * share)) / 2;
+  return end + (peak - end) * left;
+}
