@@ -6,7 +6,7 @@ import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
 import { chooseEngine } from './engine/choose-engine.ts';
-import { isInstalled } from './engine/install/installed.ts';
+import { isInstalled } from './engine/install/xla/paths.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/source-files.ts';

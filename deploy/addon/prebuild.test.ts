@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
-import { directoryOf } from '../../worker/engine/install/wheel-set.ts';
+import { directoryOf } from '../../worker/engine/install/wheel.ts';
 import { pluginWheels } from '../../worker/engine/install/xla/wheels.ts';
 import { prebuildAddon } from './prebuild.ts';
 

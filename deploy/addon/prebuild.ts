@@ -9,8 +9,14 @@ import path from 'node:path';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
 import { InstallError } from '../../worker/engine/install/install-error.ts';
 import { findNodeHeaders, oldestGlibc } from '../../worker/engine/install/machine.ts';
-import { fetchWheel, unpackWheel, type Wheel } from '../../worker/engine/install/wheel.ts';
-import { directoryOf, installWheels, type WheelSet } from '../../worker/engine/install/wheel-set.ts';
+import {
+  directoryOf,
+  fetchWheel,
+  installWheels,
+  unpackWheel,
+  type Wheel,
+  type WheelSet,
+} from '../../worker/engine/install/wheel.ts';
 import { compileXlaAddon } from '../../worker/engine/install/xla/compile.ts';
 import { addonFileName } from '../../worker/engine/install/xla/paths.ts';
 import { headerWheels } from '../../worker/engine/install/xla/wheels.ts';

@@ -1,4 +1,4 @@
-import { learningRateAt } from '../../worker/compile/optimizer/update-schedule.ts';
+import { learningRateAt } from '../../worker/compile/optimizer/learning-rate.ts';
 import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';

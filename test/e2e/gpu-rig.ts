@@ -1,6 +1,6 @@
 /** What the tests of ranks on one GPU share. */
 import { env } from 'node:process';
-import { installProblem } from '../../worker/engine/install/installed.ts';
+import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
 import { engineEnvOf } from './engine-env.ts';

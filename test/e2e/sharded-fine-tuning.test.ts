@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { globSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
-import { installProblem } from '../../worker/engine/install/installed.ts';
+import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
 import { formatBytes } from '../../worker/format.ts';

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { workerReport } from '@hayate/crds/worker-config.ts';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
-import { installProblem } from '../../worker/engine/install/installed.ts';
+import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { defaultCacheDirectory } from '../../worker/engine/xla/executable-cache.ts';
 import { complete, exitsOf, outputs, programNamed } from './outcomes.ts';

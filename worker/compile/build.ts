@@ -3,7 +3,9 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, hasShardedWeights, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import { type Bucket, gradientBuckets } from '../communication/types.ts';
+import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
+import { queueSize } from '../data/queue.ts';
 import type { DataSource } from '../data/source.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
@@ -19,7 +21,6 @@ import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
-import { hostMemoryBytes, readAheadBytes } from './host-memory.ts';
 import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
@@ -29,7 +30,7 @@ import { type PlannedSharding, shardsWeights } from './planned-sharding.ts';
 import { Planner, type PlannerOptions } from './planner.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
-import type { BuildSummary, PlanSummary } from './summary.ts';
+import type { BuildSummary } from './summary.ts';
 
 export interface BuildRequest extends PlannerOptions {
   program: TrainingProgram;
@@ -70,8 +71,8 @@ export interface CompiledTraining {
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
-  /** Set on a GPU: the size of the all-reduce's receive buffers, which are not part of the plan. */
   device: 'cpu' | 'gpu';
+  /** On a GPU, the size of the all-reduce's receive buffers, which are not part of the plan. */
   receiveBytes: number;
   initializers: StateInitializers;
   /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
@@ -81,6 +82,8 @@ export interface CompiledTraining {
   /** Set if the program has validation data. */
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
+
+export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>;
 
 /** Compiles a program to a graph and a memory plan. Throws for any program error detectable before the first step. */
 export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
@@ -110,7 +113,7 @@ export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   target: PlanTarget,
   traced?: Planner,
-): Promise<Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>> {
+): Promise<PlannedTraining> {
   const planner = traced ?? (await Planner.trace(request, target));
   const { optimizer, training } = planner.traces;
   const { graph: captured, described, objective } = training;
@@ -154,21 +157,31 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
   return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
 }
 
-/** See {@link hostMemoryBytes}. */
-export function hostBytes(planned: Awaited<ReturnType<typeof planTraining>>, worldSize: number): number {
+/** Allowance for Node.js, its threads and the engine's libraries. On a GPU they include CUDA and XLA's compiler. */
+const runtimeBytes = { cpu: 2 ** 30, gpu: 6 * 2 ** 30 };
+
+/** Host memory to request for one rank. It excludes what the program allocates itself, such as a dataset. */
+export function hostBytes(planned: PlannedTraining, worldSize: number): number {
   const layout = stateLayout(planned);
+  const stateBytes = totalBytes(allTensors(layout));
+  // At most two ranks hold the in-memory snapshot (ADR 26), but all pods have the same request.
+  const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
+  // Rank 0 holds one whole tensor while it exports sharded weights.
   const largestBytes = allTensors(planned.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
+  const exportBytes = hasShardedWeights(layout) ? largestBytes : 0;
   const allReducedBytes = gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0);
-  return hostMemoryBytes({
-    device: planned.device,
-    peakBytes: peakBytes(planned),
-    stateBytes: totalBytes(allTensors(layout)),
-    gradientBytes:
-      worldSize === 1 ? 0 : planned.sharding.kind === 'None' ? allReducedBytes : communicationBytes(planned.graph),
-    snapshotBytes: worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors),
-    exportBytes: hasShardedWeights(layout) ? largestBytes : 0,
-    readAheadBytes: readAheadBytes(planned),
-  });
+  const gradientBytes = planned.sharding.kind === 'None' ? allReducedBytes : communicationBytes(planned.graph);
+  const engineBytes = planned.device === 'gpu' ? 0 : peakBytes(planned) + (worldSize === 1 ? 0 : gradientBytes);
+  return (
+    runtimeBytes[planned.device] + stateBytes + snapshotBytes + exportBytes + readAheadBytes(planned) + engineBytes
+  );
+}
+
+/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
+export function readAheadBytes(planned: PlannedTraining): number {
+  const { slots, bytes } = queueSize(feedSpecs(planned.graph));
+  const heldBatches = planned.counts === undefined ? 0 : 2 * (planned.optimizer.gradientAccumulationSteps ?? 1);
+  return bytes + (heldBatches * bytes) / slots;
 }
 
 /** Builds the summary that is sent to the main thread and the other ranks. */
@@ -182,7 +195,9 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     layout: stateLayout(training, request),
     hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
-    ...describePlan(training),
+    planHash: planHash(training),
+    predictedPeakBytes: peakBytes(training),
+    choices: [...training.notes, ...training.optimizerCosts],
     stockPeakBytes: await stockPeakBytes({ ...request, example: training.data.example }),
     engine: request.engine.name,
     layers: graph.layerCount,
@@ -209,17 +224,8 @@ function withRepeats(buckets: readonly Bucket[], { steady }: Plan): Bucket[] {
 }
 
 /** Whether no weight can be updated before all gradients are reduced. */
-export function awaitsAll({ optimizer, buckets, skipVote }: Awaited<ReturnType<typeof planTraining>>): boolean {
+export function awaitsAll({ optimizer, buckets, skipVote }: PlannedTraining): boolean {
   return 'globalNorm' in (optimizer.clip ?? {}) || shardingOf(buckets) !== undefined || skipVote !== undefined;
-}
-
-function describePlan(training: CompiledTraining): PlanSummary {
-  const { optimizer, optimizerCosts, notes, graph, plan } = training;
-  return {
-    planHash: planHash(graph, plan, optimizer),
-    predictedPeakBytes: peakBytes(training),
-    choices: [...notes, ...optimizerCosts],
-  };
 }
 
 export function parameterCount(graph: Graph): number {
@@ -227,7 +233,7 @@ export function parameterCount(graph: Graph): number {
 }
 
 /** SHA-256 of everything that must match across ranks: the graph, its constants, the events and the optimizer. */
-function planHash(graph: Graph, plan: Plan, optimizer: OptimizerOptions): string {
+function planHash({ graph, plan, optimizer }: PlannedTraining): string {
   const hash = createHash('sha256');
   const { constants, ...structure } = graph;
   hash.update(canonical({ structure, events: plan.steady.events, optimizer }));

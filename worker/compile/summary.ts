@@ -9,17 +9,14 @@ import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../validation/monitor.ts';
 import type { StepWork } from './step-work.ts';
 
-export interface PlanSummary {
+/** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
+export interface BuildSummary {
+  kind: 'built';
   /** Hash of the graph and memory plan. Must match across ranks. */
   planHash: string;
   predictedPeakBytes: number;
   /** Human-readable notes on the choices made for this rank's device and on the cost of the optimizer options. */
   choices: readonly string[];
-}
-
-/** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
-export interface BuildSummary extends PlanSummary {
-  kind: 'built';
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
   buckets: readonly Bucket[];
   /** See `AllReducePlan.awaitsAll`. */

@@ -5,14 +5,14 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
  * (HAYATE_HOSTS_FILE) all ranks of the job share this machine. Without one, only the ranks of the same worker share its
  * cores. XLA's own variable PJRT_NPROC overrides the number.
  */
-export function intraOpThreads(env: Readonly<Record<string, string | undefined>>, cores: number): number {
+export function intraOpThreads(env: NodeJS.ProcessEnv, cores: number): number {
   const requested = Number(env['PJRT_NPROC']);
   if (Number.isInteger(requested) && requested > 0) return requested;
   return Math.max(1, Math.floor(cores / localRankCount(env)));
 }
 
 /** Number of ranks that share the cores. An invalid configuration is tolerated here and reported elsewhere. */
-export function localRankCount(env: Readonly<Record<string, string | undefined>>): number {
+export function localRankCount(env: NodeJS.ProcessEnv): number {
   const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
   try {
     const { worldSize, processesPerWorker = 1 } = JSON.parse(env[configVariable] ?? '') as Record<string, unknown>;

@@ -1,6 +1,5 @@
 import { peakBytes, plannedPeakBytes } from '../compile/budget/peak.ts';
-import { hostBytes, parameterCount, planTraining } from '../compile/build.ts';
-import { readAheadBytes } from '../compile/host-memory.ts';
+import { hostBytes, parameterCount, planTraining, readAheadBytes } from '../compile/build.ts';
 import type { PlanTarget } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { elementsOf } from '../engine/tensor.ts';

@@ -9,7 +9,7 @@ import { chooseEngine } from '../engine/choose-engine.ts';
 import type { CompileOptions } from '../engine/compiler.ts';
 import { usesCollectives } from '../engine/device-all-reduce.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
-import { isInstalled } from '../engine/install/installed.ts';
+import { isInstalled } from '../engine/install/xla/paths.ts';
 import { openEngine } from '../engine/open.ts';
 import { defaultCacheDirectory, openDirectoryStore } from '../engine/xla/executable-cache.ts';
 import { failureOf } from '../errors/classify.ts';

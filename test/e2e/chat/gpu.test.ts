@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { env } from 'node:process';
 import { promisify } from 'node:util';
-import { installProblem } from '../../../worker/engine/install/installed.ts';
 import { generator } from '../../../worker/engine/random.ts';
+import { installProblem } from '../../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { fixture } from '../../../worker/model-files/hugging-face/testing/fine-tune.ts';
 

@@ -1,7 +1,7 @@
 import path from 'node:path';
 
-/** Where native libraries are installed: under XDG_CACHE_HOME, else HOME/.cache, else /var/cache. */
-export function cacheRoot(env: Readonly<Record<string, string | undefined>>): string {
+/** A cache directory, by default for native libraries, under XDG_CACHE_HOME, HOME/.cache or /var/cache. */
+export function cacheRoot(env: NodeJS.ProcessEnv, name = 'native'): string {
   const home = env['HOME'];
-  return path.join(env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache'), 'hayate', 'native');
+  return path.join(env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache'), 'hayate', name);
 }

@@ -1,30 +1,22 @@
-import { spawn } from 'node:child_process';
+import { execFile } from 'node:child_process';
 import { InstallError } from './install-error.ts';
 
 /**
- * Runs a command to completion, with `env` added to this process's environment.
+ * Runs a command to completion, with `env` added to this process's environment. Resolves to its trimmed output.
  * @throws {@link InstallError} with the tail of the output if the command fails.
  */
-export function runCommand(
-  command: string,
-  args: readonly string[],
-  env: Readonly<Record<string, string>> = {},
-): Promise<void> {
+export function runCommand(command: string, args: readonly string[], env: NodeJS.ProcessEnv = {}): Promise<string> {
   return new Promise((resolve, reject) => {
-    const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'], env: { ...process.env, ...env } });
-    let printed = '';
-    const keep = (chunk: Buffer) => {
-      printed = (printed + chunk.toString()).slice(-4000);
-    };
-    child.stdout.on('data', keep);
-    child.stderr.on('data', keep);
-    child.once('error', (cause) =>
-      reject(new InstallError([`${command} cannot be started: ${cause.message}.`], { cause })),
-    );
-    child.once('close', (code, signal) => {
-      if (code === 0) resolve();
-      else
-        reject(new InstallError([`${command} exited with ${signal ?? code}:\n${printed.trim()}`], { retryable: true }));
+    const options = { env: { ...process.env, ...env }, maxBuffer: Infinity };
+    const child = execFile(command, args, options, (cause, stdout, stderr) => {
+      if (cause === null) return resolve(stdout.trim());
+      if (typeof cause.code === 'string')
+        return reject(new InstallError([`${command} cannot be started: ${cause.message}.`], { cause }));
+      const printed = (stdout + stderr).slice(-4000).trim();
+      reject(
+        new InstallError([`${command} exited with ${cause.signal ?? cause.code}:\n${printed}`], { retryable: true }),
+      );
     });
+    child.stdin?.end(); // pip would wait for a password
   });
 }

@@ -1,20 +1,15 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { cacheRoot } from './cache.ts';
-import { checkGpuSupport, requiredCudaLibraries, visibleGpus } from './cuda/gpu-support.ts';
+import { gpuSupportProblems, type Machine, requiredCudaLibraries, visibleGpus } from './cuda/gpu-support.ts';
 import { describeNccl } from './cuda/nccl.ts';
-import type { Machine } from './hardware.ts';
 import { missingXlaComponents } from './install.ts';
 import { inspectMachine, missingPrerequisites } from './machine.ts';
-import type { Probe } from './probe.ts';
+import { type Probe, probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 /** Prints XLA's installation status and missing prerequisites for each device. Returns whether either is usable. */
-export async function doctor(
-  env: Readonly<Record<string, string | undefined>>,
-  probe: (device: 'cpu' | 'gpu') => Promise<Probe>,
-  log: (line: string) => void,
-): Promise<boolean> {
+export async function doctor(env: NodeJS.ProcessEnv, log: (line: string) => void): Promise<boolean> {
   const row = (what: string, found: string) => log(`${what.padEnd(9)} ${found}`);
   const root = cacheRoot(env);
   const machine = await inspectMachine(root, env);
@@ -27,7 +22,7 @@ export async function doctor(
   for (const device of ['cpu', 'gpu'] as const) {
     const paths = xlaPaths(env, device);
     const { plugin, addon } = paths;
-    const probed = await probe(device);
+    const probed = await probeInSubprocess(device, env);
     const advice = `run npx hayate install ${device}`;
     isUsable ||= probed.problem === undefined;
     log('');
@@ -51,8 +46,7 @@ export function gpuRows(machine: Machine, probed: Probe): [string, string][] {
   );
   const directories = [...new Set(found.map((file) => path.dirname(file)))];
   const where = found.length === 0 ? '' : ` in ${directories.join(', ')}`;
-  const { problems } = checkGpuSupport(machine);
-  const all = [...problems, ...(probed.problem === undefined ? [] : ['the engine does not load'])];
+  const all = [...gpuSupportProblems(machine), ...(probed.problem === undefined ? [] : ['the engine does not load'])];
   return [
     ['GPU', described.length > 0 ? described.join('; ') : 'none found'],
     ['CUDA', `${found.length} of ${requiredCudaLibraries.length} libraries found${where}`],

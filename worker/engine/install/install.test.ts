@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { cacheRoot } from './cache.ts';
-import type { Machine } from './hardware.ts';
+import type { Machine } from './cuda/gpu-support.ts';
 import { missingXlaComponents } from './install.ts';
 import { withLock } from './lock.ts';
 import { missingPrerequisites } from './machine.ts';
@@ -70,7 +70,9 @@ describe('missingPrerequisites', () => {
 
 describe('cacheRoot', () => {
   it('uses XDG_CACHE_HOME, then the home directory, then /var/cache', () => {
-    const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map(cacheRoot);
+    const roots = [{ XDG_CACHE_HOME: '/x', HOME: '/h' }, { XDG_CACHE_HOME: '', HOME: '/h' }, {}].map((env) =>
+      cacheRoot(env),
+    );
     assert.deepEqual(roots, ['/x/hayate/native', '/h/.cache/hayate/native', '/var/cache/hayate/native']);
   });
 });

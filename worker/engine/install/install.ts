@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { InstallError } from './install-error.ts';
 import { withLock } from './lock.ts';
 import { inspectMachine, type MissingComponents, missingPrerequisites } from './machine.ts';
-import { directoryOf, diskBytesOf, installWheels, missingWheels, type WheelSet } from './wheel-set.ts';
+import { directoryOf, diskBytesOf, installWheels, missingWheels, type WheelSet } from './wheel.ts';
 import { compileXlaAddon } from './xla/compile.ts';
 import { type XlaPaths, xlaPaths } from './xla/paths.ts';
 import { headerWheels } from './xla/wheels.ts';
@@ -14,7 +14,7 @@ import { headerWheels } from './xla/wheels.ts';
  */
 export async function installXla(
   device: 'cpu' | 'gpu',
-  env: Readonly<Record<string, string | undefined>>,
+  env: NodeJS.ProcessEnv,
   log: (line: string) => void,
 ): Promise<XlaPaths> {
   const paths = xlaPaths(env, device);

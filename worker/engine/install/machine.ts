@@ -1,12 +1,8 @@
-import { execFile } from 'node:child_process';
 import { existsSync, statfsSync } from 'node:fs';
 import path from 'node:path';
-import { promisify } from 'node:util';
-import { isAtLeast } from './cuda/gpu-support.ts';
-import { findCudaFiles } from './cuda/libraries.ts';
-import { gpuMemoryLimitMib } from './cuda/memory-limit.ts';
-import type { Gpu, Machine } from './hardware.ts';
-import { xlaPaths } from './xla/paths.ts';
+import { runCommand } from './command.ts';
+import { type Gpu, gpuMemoryLimitMib, isAtLeast, type Machine } from './cuda/gpu-support.ts';
+import { findCudaFiles, xlaPaths } from './xla/paths.ts';
 
 /** Components that are not installed yet. */
 export interface MissingComponents {
@@ -18,13 +14,8 @@ export interface MissingComponents {
 /** What Node 24 and the prebuilt addon need. All wheels are manylinux_2_27 or older. */
 export const oldestGlibc = [2, 28] as const;
 
-const run = promisify(execFile);
-
 /** Detects the prerequisites for installing into the given cache directory, which need not exist yet. */
-export async function inspectMachine(
-  directory: string,
-  env: Readonly<Record<string, string | undefined>>,
-): Promise<Machine> {
+export async function inspectMachine(directory: string, env: NodeJS.ProcessEnv): Promise<Machine> {
   const [python, pip, compiler, gpus, linker] = await Promise.all([
     firstLine('python3', ['--version']),
     firstLine('python3', ['-m', 'pip', '--version']),
@@ -100,13 +91,8 @@ async function firstLine(command: string, args: readonly string[]): Promise<stri
   return (await printedBy(command, args))?.split('\n')[0];
 }
 
-async function printedBy(command: string, args: readonly string[]): Promise<string | undefined> {
-  try {
-    const { stdout } = await run(command, [...args]);
-    return stdout.trim();
-  } catch {
-    return undefined;
-  }
+function printedBy(command: string, args: readonly string[]): Promise<string | undefined> {
+  return runCommand(command, args).catch(() => undefined);
 }
 
 /** Looks in Node's npm package, then next to the running binary, as in a release tarball. */

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { cacheRoot } from './cache.ts';
-import { checkGpuSupport } from './cuda/gpu-support.ts';
+import { gpuSupportProblems } from './cuda/gpu-support.ts';
 import { doctor } from './doctor.ts';
 import { installXla } from './install.ts';
 import { InstallError } from './install-error.ts';
@@ -9,7 +9,7 @@ import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
 /** After its C++ sources change, a clone has the plugin but no addon, which would silently slow down local jobs. */
-export function upgradeWarnings(env: Readonly<Record<string, string | undefined>>): string[] {
+export function upgradeWarnings(env: NodeJS.ProcessEnv): string[] {
   const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
   if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];
   return ["XLA's addon is not compiled for these sources, so CPU jobs use the wasm engine; run npx hayate install cpu"];
@@ -18,7 +18,7 @@ export function upgradeWarnings(env: Readonly<Record<string, string | undefined>
 /** Implements `hayate install` and `hayate doctor`. Returns the exit code. */
 export async function prepareEngine(
   command: 'cpu' | 'gpu' | 'doctor',
-  env: Readonly<Record<string, string | undefined>>,
+  env: NodeJS.ProcessEnv,
   log: (line: string) => void,
   logError: (line: string) => void,
   platform = `${process.platform}-${process.arch}`,
@@ -27,7 +27,7 @@ export async function prepareEngine(
     logError(`XLA requires linux-x64, and this machine is ${platform}; use the default wasm engine here`);
     return 1;
   }
-  if (command === 'doctor') return (await doctor(env, (device) => probeInSubprocess(device, env), log)) ? 0 : 1;
+  if (command === 'doctor') return (await doctor(env, log)) ? 0 : 1;
   try {
     const { root } = await installXla(command, env, log);
     const probed = await probeInSubprocess(command, env);
@@ -37,7 +37,7 @@ export async function prepareEngine(
       return 0;
     }
     log(`XLA for GPUs is ready in ${root}`);
-    const { problems } = checkGpuSupport(await inspectMachine(root, env));
+    const problems = gpuSupportProblems(await inspectMachine(root, env));
     for (const problem of problems) log(`no GPU is usable on this machine: ${problem}`);
     return 0;
   } catch (error) {

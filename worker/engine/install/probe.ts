@@ -12,12 +12,12 @@ export interface Probe {
   nccl?: NcclProbe;
 }
 
-function probeInProcess(device: 'cpu' | 'gpu', env: Readonly<Record<string, string | undefined>>): Probe {
+function probeInProcess(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Probe {
   try {
     const plugin = loadPlugin(device, env);
     return { version: `PJRT ${plugin.version}`, ...(device === 'gpu' && { nccl: probeNccl(plugin) }) };
   } catch (error) {
-    return { problem: messageOf(error) };
+    return { problem: (error as Error).message };
   }
 }
 
@@ -25,19 +25,12 @@ function probeNccl({ addon, cuda }: LoadedPlugin): NcclProbe {
   try {
     return { version: addon.ncclVersion(cuda.nccl) };
   } catch (error) {
-    return { problem: messageOf(error) };
+    return { problem: (error as Error).message };
   }
 }
 
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
-
 /** Loads the addon in a subprocess, which isolates crashes. */
-export async function probeInSubprocess(
-  device: 'cpu' | 'gpu',
-  env: Readonly<Record<string, string | undefined>>,
-): Promise<Probe> {
+export async function probeInSubprocess(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Promise<Probe> {
   try {
     const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, device], { env });
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;

@@ -6,7 +6,7 @@ import path from 'node:path';
 import { promisify } from 'node:util';
 import { cacheRoot } from '../install/cache.ts';
 import { inspectMachine } from '../install/machine.ts';
-import { directoryOf } from '../install/wheel-set.ts';
+import { directoryOf } from '../install/wheel.ts';
 import { compileXlaAddon } from '../install/xla/compile.ts';
 import { xlaPaths } from '../install/xla/paths.ts';
 import { headerWheels, pluginWheels } from '../install/xla/wheels.ts';

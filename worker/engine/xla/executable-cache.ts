@@ -2,18 +2,14 @@ import { createHash, randomUUID } from 'node:crypto';
 import { mkdir, readdir, readFile, rename, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import type { ExecutableStore } from '../compiler.ts';
+import { cacheRoot } from '../install/cache.ts';
 
 const checksumBytes = 32;
 
 /** Entries and their temporary files. Eviction ignores all other files. */
 const ownFile = /^[0-9a-f]{64}\.xla(\.[0-9a-f-]+\.tmp)?$/;
 
-/** The user's compilation cache: under XDG_CACHE_HOME, else HOME/.cache, else /var/cache. */
-export function defaultCacheDirectory(env: Readonly<Record<string, string | undefined>>): string {
-  const home = env['HOME'];
-  const caches = env['XDG_CACHE_HOME'] || (home ? path.join(home, '.cache') : '/var/cache');
-  return path.join(caches, 'hayate', 'executables');
-}
+export const defaultCacheDirectory = (env: NodeJS.ProcessEnv) => cacheRoot(env, 'executables');
 
 /** Prepends a SHA-256 of the key and the executable. XLA may abort the process if it loads a corrupt executable. */
 export function withChecksum(key: string, executable: Uint8Array): Buffer {

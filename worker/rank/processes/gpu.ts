@@ -1,5 +1,3 @@
-type Env = Readonly<Record<string, string | undefined>>;
-
 /**
  * Returns the CUDA_VISIBLE_DEVICES value that pins local rank `process` to one of the GPUs visible in `env`, or
  * undefined if there are too few.
@@ -7,7 +5,7 @@ type Env = Readonly<Record<string, string | undefined>>;
  * Containers renumber GPUs from 0, so host indexes and `all` in NVIDIA_VISIBLE_DEVICES are ignored. UUIDs (`GPU-…`,
  * `MIG-…`) are valid everywhere. Privileged containers need them, because they also see other containers' GPUs.
  */
-export function gpuOf(process: number, env: Env): string | undefined {
+export function gpuOf(process: number, env: NodeJS.ProcessEnv): string | undefined {
   const names = env['CUDA_VISIBLE_DEVICES'] ?? namesIn(env['NVIDIA_VISIBLE_DEVICES']);
   if (names === undefined) return String(process);
   const name = names.split(',')[process]?.trim();
@@ -20,7 +18,7 @@ function namesIn(text: string | undefined): string | undefined {
 }
 
 /** Returns an error message if the worker has fewer GPUs than processes. */
-export function missingGpus(processes: number, env: Env): string | undefined {
+export function missingGpus(processes: number, env: NodeJS.ProcessEnv): string | undefined {
   let shown = 0;
   while (shown < processes && gpuOf(shown, env) !== undefined) shown += 1;
   if (shown === processes) return undefined;

@@ -1,5 +1,6 @@
+import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
-import { createServer as createTcpServer, type Server } from 'node:net';
+import { type AddressInfo, createServer as createTcpServer } from 'node:net';
 import { Redactor } from '@hayate/crds/redact.ts';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import { ConnectionRateLimit, listenBacklog } from '../../communication/auth/rate-limit.ts';
@@ -46,25 +47,19 @@ export async function serveTelemetry(options: TelemetryOptions): Promise<Telemet
       serveFirstRequest(http, socket);
     },
   );
-  await listen(server, options);
-  const address = server.address();
+  await once(server.listen(options.port, options.host, listenBacklog), 'listening').catch((cause: unknown) => {
+    const advice = 'telemetry needs it: stop the other program or use another address';
+    throw portInUse(options.host, options.port, advice, cause);
+  });
+  server.on('error', () => {}); // a failure to accept a connection must not end training
   return {
-    port: typeof address === 'object' && address !== null ? address.port : options.port,
+    port: (server.address() as AddressInfo).port,
     close: () =>
       new Promise((resolve) => {
         server.close(() => resolve());
         sockets.close();
       }),
   };
-}
-
-function listen(server: Server, { host, port }: TelemetryOptions): Promise<void> {
-  return new Promise((resolve, reject) => {
-    server.once('error', (cause) => {
-      reject(portInUse(host, port, 'telemetry needs it: stop the other program or use another address', cause));
-    });
-    server.listen(port, host, listenBacklog, () => resolve());
-  });
 }
 
 async function handleRequest(

@@ -26,46 +26,27 @@ export interface MetricsSource {
   };
 }
 
-export interface Metrics {
-  registry: Registry;
-  step: (step: StepDone) => void;
-  worked: (work: StepWork, modelFlopsUtilization: number | undefined) => void;
-  /** Mean over all ranks. */
-  loss: (loss: number) => void;
-  validated: (result: ValidationResult) => void;
-  recorded: (gap: DelayBreakdown) => void;
-  memorySnapshot: (step: number, pauseSeconds: number) => void;
-  render: () => Promise<{ contentType: string; text: string }>;
-}
+export type Metrics = ReturnType<typeof createMetrics>;
 
 const secondsBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
 
 /** Creates one rank's metrics in a dedicated registry. */
-export function createMetrics(source: MetricsSource): Metrics {
+export function createMetrics(source: MetricsSource) {
   const { job, rank, worldSize, training } = source.config;
   const registry = new Registry();
   registry.setDefaultLabels({ namespace: job.namespace, job_name: job.name, rank });
   const registers = [registry];
-  const seconds = new Histogram({
-    name: 'hayate_step_seconds',
-    help: 'Duration of a training step.',
-    buckets: secondsBuckets,
-    registers,
-  });
-  const exposed = new Histogram({
-    name: 'hayate_exposed_communication_seconds',
-    help: 'Time per step that compute was blocked on the gradient all-reduce.',
-    buckets: secondsBuckets,
-    registers,
-  });
-  const dataWait = new Histogram({
-    name: 'hayate_data_wait_seconds',
-    help: 'Time per step that compute waited for the data loader.',
-    buckets: secondsBuckets,
-    registers,
-  });
+  const histogram = (name: string, help: string) => new Histogram({ name, help, buckets: secondsBuckets, registers });
+  const counter = (name: string, help: string) => new Counter({ name, help, registers });
   const gauge = <Label extends string>(name: string, help: string, ...labelNames: Label[]) =>
     new Gauge({ name, help, labelNames, registers });
+
+  const seconds = histogram('hayate_step_seconds', 'Duration of a training step.');
+  const exposed = histogram(
+    'hayate_exposed_communication_seconds',
+    'Time per step that compute was blocked on the gradient all-reduce.',
+  );
+  const dataWait = histogram('hayate_data_wait_seconds', 'Time per step that compute waited for the data loader.');
   const loss = gauge('hayate_loss', 'Mean loss over all ranks in a recent step.');
   const learningRate = gauge('hayate_learning_rate', 'Learning rate of the last step.');
   const validation = gauge(
@@ -83,21 +64,15 @@ export function createMetrics(source: MetricsSource): Metrics {
     'cause',
   );
   const done = gauge('hayate_step', 'Number of completed steps.');
-  const samples = new Counter({
-    name: 'hayate_samples_total',
-    help: 'Samples that this rank has trained on.',
-    registers,
-  });
-  const tokens = new Counter({
-    name: 'hayate_tokens_total',
-    help: 'Tokens that this rank has trained on, including padding. Absent if the model takes no token ids.',
-    registers,
-  });
-  const flops = new Counter({
-    name: 'hayate_model_flops_total',
-    help: "FLOPs of this rank's matmuls, convolutions and attention, without recomputation.",
-    registers,
-  });
+  const samples = counter('hayate_samples_total', 'Samples that this rank has trained on.');
+  const tokens = counter(
+    'hayate_tokens_total',
+    'Tokens that this rank has trained on, including padding. Absent if the model takes no token ids.',
+  );
+  const flops = counter(
+    'hayate_model_flops_total',
+    "FLOPs of this rank's matmuls, convolutions and attention, without recomputation.",
+  );
   const utilization = gauge(
     'hayate_model_flops_utilization',
     "Model FLOPs per second in the last 20 steps, as a fraction of the GPU's peak. Absent on CPUs and unknown GPUs.",
@@ -106,17 +81,15 @@ export function createMetrics(source: MetricsSource): Metrics {
     'hayate_gradient_norm',
     'Global norm of the gradients before clipping, in a recent step. Needs clip.globalNorm and the XLA engine.',
   );
-  const skipped = new Counter({
-    name: 'hayate_skipped_steps_total',
-    help: 'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
-    registers,
-  });
+  const skipped = counter(
+    'hayate_skipped_steps_total',
+    'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
+  );
   const snapshotStep = gauge('hayate_snapshot_step', "Step of this rank's last in-memory snapshot in this attempt.");
-  const snapshotSeconds = new Counter({
-    name: 'hayate_snapshot_seconds_total',
-    help: "Time that this rank's in-memory snapshots have paused training.",
-    registers,
-  });
+  const snapshotSeconds = counter(
+    'hayate_snapshot_seconds_total',
+    "Time that this rank's in-memory snapshots have paused training.",
+  );
   const engine = gauge(
     'hayate_engine_info',
     'Always 1. Labels give the engine, device and matmul precision.',
@@ -129,10 +102,10 @@ export function createMetrics(source: MetricsSource): Metrics {
     unknown.remove();
   const { engine: name, device, precision } = source.engine;
   engine.set({ engine: name, device, precision }, 1);
-  for (const metric of [...collected(source), ...processMetrics()]) registry.registerMetric(metric);
+  for (const metric of scrapedMetrics(source)) registry.registerMetric(metric);
   return {
     registry,
-    step: (step) => {
+    step: (step: StepDone) => {
       seconds.observe(step.seconds);
       exposed.observe(step.exposedSeconds);
       dataWait.observe(step.dataSeconds);
@@ -143,20 +116,21 @@ export function createMetrics(source: MetricsSource): Metrics {
       samples.inc(training.globalBatchSize / worldSize);
       if (step.gradientNorm !== undefined) gradientNorm.set(step.gradientNorm);
     },
-    worked: (work, modelFlopsUtilization) => {
+    worked: (work: StepWork, modelFlopsUtilization: number | undefined) => {
       flops.inc(work.modelFlops);
       if (work.tokens !== undefined) tokens.inc(work.tokens);
       if (modelFlopsUtilization !== undefined) utilization.set(modelFlopsUtilization);
     },
-    loss: (mean) => loss.set(mean),
-    validated: ({ metrics }) => {
+    /** Mean over all ranks. */
+    loss: (mean: number) => loss.set(mean),
+    validated: ({ metrics }: ValidationResult) => {
       for (const [metric, value] of Object.entries(metrics)) validation.set({ metric }, value);
     },
-    recorded: ({ lowerBoundSeconds, causes }) => {
+    recorded: ({ lowerBoundSeconds, causes }: DelayBreakdown) => {
       lowerBound.set(lowerBoundSeconds);
       for (const [cause, seconds] of Object.entries(causes)) delay.set({ cause }, seconds);
     },
-    memorySnapshot: (step, pauseSeconds) => {
+    memorySnapshot: (step: number, pauseSeconds: number) => {
       snapshotStep.set(step);
       snapshotSeconds.inc(pauseSeconds);
     },
@@ -164,121 +138,86 @@ export function createMetrics(source: MetricsSource): Metrics {
   };
 }
 
-/** Metrics collected at scrape time. */
-function collected({ bytesByCollective, memory, compilation, network }: MetricsSource): Metric[] {
+type Sample = number | undefined;
+type Samples = Readonly<Record<string, Sample>>;
+
+/**
+ * A metric that is read at scrape time, and is absent while it is undefined. It is a counter if its name says so.
+ * @param label if set, `read` returns the samples by the value of this label
+ */
+function scraped(name: string, help: string, read: () => Sample | Samples | Promise<Samples>, label?: string): Metric {
+  async function collect(this: Pick<Gauge, 'reset' | 'remove' | 'inc'>) {
+    const value = await read();
+    this.reset();
+    if (value === undefined) return this.remove();
+    if (typeof value === 'number') return this.inc(value);
+    for (const [key, sample] of Object.entries(value)) if (sample !== undefined) this.inc({ [label!]: key }, sample);
+  }
+  const options = { name, help, labelNames: label === undefined ? [] : [label], registers: [], collect };
+  return name.endsWith('_total') ? new Counter(options) : new Gauge(options);
+}
+
+/** Includes the standard Prometheus process metrics that the dashboards use. */
+function scrapedMetrics({ bytesByCollective, memory, compilation, network }: MetricsSource): Metric[] {
   return [
-    new Counter({
-      name: 'hayate_compilation_seconds_total',
-      help: 'Time spent compiling or loading XLA executables, or waiting for rank 0 to compile them.',
-      registers: [],
-      collect() {
-        this.reset();
-        this.inc(compilation().seconds);
-      },
+    scraped(
+      'hayate_compilation_seconds_total',
+      'Time spent compiling or loading XLA executables, or waiting for rank 0 to compile them.',
+      () => compilation().seconds,
+    ),
+    scraped(
+      'hayate_executables_total',
+      'XLA executables by source: compiled by this rank, or cached (on disk or by rank 0).',
+      () => ({ compiled: compilation().compiled, cached: compilation().cached }),
+      'source',
+    ),
+    scraped(
+      'hayate_communication_bytes_total',
+      'Bytes of gradients sent, by collective.',
+      bytesByCollective,
+      'collective',
+    ),
+    scraped(
+      'hayate_bus_bandwidth_bytes_per_second',
+      'Bus bandwidth of the all-reduce at startup. The label is the network between nodes. Absent with one rank.',
+      () => ({ [network()?.name ?? '']: network()?.busBytesPerSecond }),
+      'network',
+    ),
+    scraped(
+      'hayate_memory_peak_bytes',
+      'Peak live engine memory: predicted by the plan, measured, and reported by the GPU allocator.',
+      () => ({ predicted: memory().predictedBytes, measured: memory().measuredBytes, device: memory().device?.peak }),
+      'kind',
+    ),
+    scraped(
+      'hayate_memory_reuse_bytes',
+      'Freed memory that a step reuses: planned, and measured from the buffer addresses of one step.',
+      () => ({ planned: memory().reuse?.plannedBytes, measured: memory().reuse?.hitBytes }),
+      'kind',
+    ),
+    scraped(
+      'hayate_device_memory_limit_bytes',
+      'Memory limit of the GPU allocator. Absent on CPUs.',
+      () => memory().device?.limit,
+    ),
+    scraped('process_cpu_seconds_total', 'User and system CPU time of the process.', () => {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1e6;
     }),
-    new Counter({
-      name: 'hayate_executables_total',
-      help: 'XLA executables by source: compiled by this rank, or cached (on disk or by rank 0).',
-      labelNames: ['source'],
-      registers: [],
-      collect() {
-        this.reset();
-        for (const source of ['compiled', 'cached'] as const) this.inc({ source }, compilation()[source]);
-      },
-    }),
-    new Counter({
-      name: 'hayate_communication_bytes_total',
-      help: 'Bytes of gradients sent, by collective.',
-      labelNames: ['collective'],
-      registers: [],
-      async collect() {
-        const sent = Object.entries(await bytesByCollective());
-        this.reset();
-        for (const [collective, bytes] of sent) this.inc({ collective }, bytes);
-      },
-    }),
-    new Gauge({
-      name: 'hayate_bus_bandwidth_bytes_per_second',
-      help: 'Bus bandwidth of the all-reduce at startup. The label is the network between nodes. Absent with one rank.',
-      labelNames: ['network'],
-      registers: [],
-      collect() {
-        const known = network();
-        if (known?.busBytesPerSecond !== undefined) this.set({ network: known.name }, known.busBytesPerSecond);
-      },
-    }),
-    new Gauge({
-      name: 'hayate_memory_peak_bytes',
-      help: 'Peak live engine memory: predicted by the plan, measured, and reported by the GPU allocator.',
-      labelNames: ['kind'],
-      registers: [],
-      collect() {
-        const { predictedBytes, measuredBytes, device } = memory();
-        this.set({ kind: 'predicted' }, predictedBytes);
-        this.set({ kind: 'measured' }, measuredBytes);
-        if (device !== undefined) this.set({ kind: 'device' }, device.peak);
-      },
-    }),
-    new Gauge({
-      name: 'hayate_memory_reuse_bytes',
-      help: 'Freed memory that a step reuses: planned, and measured from the buffer addresses of one step.',
-      labelNames: ['kind'],
-      registers: [],
-      collect() {
-        const { reuse } = memory();
-        if (reuse === undefined) return;
-        this.set({ kind: 'planned' }, reuse.plannedBytes);
-        this.set({ kind: 'measured' }, reuse.hitBytes);
-      },
-    }),
-    new Gauge({
-      name: 'hayate_device_memory_limit_bytes',
-      help: 'Memory limit of the GPU allocator. Absent on CPUs.',
-      labelNames: [],
-      registers: [],
-      collect() {
-        const { device } = memory();
-        if (device === undefined) this.remove();
-        else this.set(device.limit);
-      },
-    }),
+    scraped('process_resident_memory_bytes', 'Resident memory of the process.', residentBytes),
+    scraped(
+      'process_start_time_seconds',
+      'Start time of the process since the Unix epoch.',
+      () => performance.timeOrigin / 1000,
+    ),
   ];
 }
 
-/** The standard Prometheus process metrics that the dashboards use. */
-function processMetrics(): Metric[] {
-  const started = performance.timeOrigin / 1000;
-  return [
-    new Counter({
-      name: 'process_cpu_seconds_total',
-      help: 'User and system CPU time of the process.',
-      registers: [],
-      collect() {
-        const { user, system } = process.cpuUsage();
-        this.reset();
-        this.inc((user + system) / 1e6);
-      },
-    }),
-    new Gauge({
-      name: 'process_resident_memory_bytes',
-      help: 'Resident memory of the process.',
-      registers: [],
-      collect() {
-        try {
-          this.set(process.memoryUsage.rss());
-        } catch {
-          // On Linux, Node reads the RSS from /proc. If /proc is not mounted, omit this metric and serve the others.
-          this.remove();
-        }
-      },
-    }),
-    new Gauge({
-      name: 'process_start_time_seconds',
-      help: 'Start time of the process since the Unix epoch.',
-      registers: [],
-      collect() {
-        this.set(started);
-      },
-    }),
-  ];
+/** On Linux, Node reads the RSS from /proc. If /proc is not mounted, this metric is omitted and the others are served. */
+function residentBytes(): Sample {
+  try {
+    return process.memoryUsage.rss();
+  } catch {
+    return undefined;
+  }
 }

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { gpuRows } from '../doctor.ts';
-import type { Gpu, Machine } from '../hardware.ts';
-import { checkGpuSupport, requiredCudaLibraries, visibleDevices, visibleGpus } from './gpu-support.ts';
+import {
+  type Gpu,
+  gpuSupportProblems,
+  type Machine,
+  requiredCudaLibraries,
+  visibleDevices,
+  visibleGpus,
+} from './gpu-support.ts';
 
 const card: Gpu = {
   uuid: 'GPU-8932f937-d72c',
@@ -27,11 +33,11 @@ const withDriver = (driver: string, computeCapability = 9): Machine => ({
   ...readyMachine,
   gpus: [{ ...card, driver, computeCapability }],
 });
-const problemsOf = (machine: Machine): string => checkGpuSupport(machine).problems.join('\n');
+const problemsOf = (machine: Machine): string => gpuSupportProblems(machine).join('\n');
 
-describe('checkGpuSupport', () => {
+describe('gpuSupportProblems', () => {
   it('accepts a GPU if the driver and libraries are present', () => {
-    assert.deepEqual(checkGpuSupport(readyMachine), { isUsed: true, problems: [] });
+    assert.deepEqual(gpuSupportProblems(readyMachine), []);
   });
 
   it('reports a missing driver', () => {
@@ -63,7 +69,7 @@ describe('checkGpuSupport', () => {
 
   it('reports all GPU problems together', () => {
     const old = { ...card, driver: '515.105.01' };
-    const { problems } = checkGpuSupport({ ...readyMachine, gpus: [old, old], memoryLimitMib: 2e5 });
+    const problems = gpuSupportProblems({ ...readyMachine, gpus: [old, old], memoryLimitMib: 2e5 });
     assert.equal(problems.length, 3, problems.join('; '));
   });
 
@@ -83,7 +89,7 @@ describe('checkGpuSupport', () => {
   });
 
   it('reports driver and library problems together', () => {
-    assert.equal(checkGpuSupport({ ...readyMachine, gpus: [], cudaFiles: [] }).problems.length, 2);
+    assert.equal(gpuSupportProblems({ ...readyMachine, gpus: [], cudaFiles: [] }).length, 2);
   });
 });
 

@@ -1,6 +1,34 @@
 import path from 'node:path';
-import type { Gpu, Machine } from '../hardware.ts';
-import { limitProblem } from './memory-limit.ts';
+
+/** An NVIDIA GPU, as nvidia-smi describes it. */
+export interface Gpu {
+  /** For example GPU-8932f937-…. Valid in CUDA_VISIBLE_DEVICES and, unlike an index, independent of device order. */
+  uuid: string;
+  name: string;
+  driver: string;
+  memoryMiB: number;
+  /** For example 9.0. Undefined if the driver is too old to report it. */
+  computeCapability: number | undefined;
+}
+
+/** XLA's prerequisites as detected on this machine. Missing ones are undefined. */
+export interface Machine {
+  platform: string;
+  glibc: string | undefined;
+  python: string | undefined;
+  pip: string | undefined;
+  compiler: string | undefined;
+  /** Directory that contains node_api.h. */
+  nodeHeaders: string | undefined;
+  freeBytes: number;
+  gpus: readonly Gpu[];
+  /** CUDA_VISIBLE_DEVICES. */
+  visibleDevices: string | undefined;
+  /** HAYATE_GPU_MEMORY_LIMIT_MIB, or undefined for no limit. */
+  memoryLimitMib: number | undefined;
+  /** Paths of CUDA libraries of any version, in the dynamic linker's search order. */
+  cudaFiles: readonly string[];
+}
 
 export const requiredCudaLibraries: readonly string[] = [
   'libcudart.so.13',
@@ -14,17 +42,9 @@ export const requiredCudaLibraries: readonly string[] = [
 const oldestDriver = [580, 0] as const;
 const oldestComputeCapability = 7.5;
 
-export interface GpuSupport {
-  isUsed: boolean;
-  /** Reasons why no GPU can be used. Empty if one can. */
-  problems: readonly string[];
-}
-
-/** Checks whether a process on this machine can use a GPU. */
-export function checkGpuSupport(machine: Machine): GpuSupport {
-  const visible = visibleGpus(machine);
-  const problems = [...gpuProblems(machine, visible), ...libraryProblems(machine.cudaFiles)];
-  return { isUsed: problems.length === 0, problems };
+/** The reasons why a process on this machine cannot use a GPU. Empty if it can. */
+export function gpuSupportProblems(machine: Machine): string[] {
+  return [...gpuProblems(machine), ...libraryProblems(machine.cudaFiles)];
 }
 
 /** The GPUs selected by CUDA_VISIBLE_DEVICES. */
@@ -60,21 +80,20 @@ function findGpuByName(name: string, gpus: readonly Gpu[]): Gpu | undefined {
   return name.startsWith('GPU-') ? gpus.find(({ uuid }) => uuid.startsWith(name)) : undefined;
 }
 
-function gpuProblems({ gpus, visibleDevices, memoryLimitMib }: Machine, visible: readonly Gpu[]): string[] {
+function gpuProblems(machine: Machine): string[] {
+  const { gpus, visibleDevices, memoryLimitMib } = machine;
+  const visible = visibleGpus(machine);
   const [first] = visible;
   if (gpus.length === 0) return ['no NVIDIA driver found (nvidia-smi is missing or lists no GPU)'];
   if (first === undefined) return [`CUDA_VISIBLE_DEVICES="${visibleDevices}" hides all ${gpus.length} GPUs`];
   const { driver } = first;
-  const others = [
+  const tooOld = `driver ${driver} is too old: CUDA 13 needs ${oldestDriver[0]} or newer; update the driver`;
+  return [
     visible.length > 1 ? multipleGpusMessage(visible.length) : undefined,
     limitProblem(memoryLimitMib, first),
     architectureProblem(first),
-  ];
-  const problems = others.filter((problem) => problem !== undefined);
-  if (!isAtLeast(driver, oldestDriver)) {
-    problems.push(`driver ${driver} is too old: CUDA 13 needs ${oldestDriver[0]} or newer; update the driver`);
-  }
-  return problems;
+    isAtLeast(driver, oldestDriver) ? undefined : tooOld,
+  ].filter((problem) => problem !== undefined);
 }
 
 function libraryProblems(files: readonly string[]): string[] {
@@ -110,3 +129,18 @@ export function multipleGpusMessage(count: number): string {
 
 const oneGpuAdvice =
   'set CUDA_VISIBLE_DEVICES=0, or another GPU index (jobs that request nvidia.com/gpu get one GPU per worker)';
+
+/** Parses HAYATE_GPU_MEMORY_LIMIT_MIB. Returns undefined if there is no limit. */
+export function gpuMemoryLimitMib(env: NodeJS.ProcessEnv): number | undefined {
+  const limitMib = Number(env['HAYATE_GPU_MEMORY_LIMIT_MIB']);
+  return limitMib > 0 ? limitMib : undefined;
+}
+
+/** Returns an error message if the limit exceeds the GPU's memory. */
+export function limitProblem(
+  limitMib: number | undefined,
+  gpu: { name: string; memoryMiB: number },
+): string | undefined {
+  if (limitMib === undefined || limitMib <= gpu.memoryMiB) return undefined;
+  return `HAYATE_GPU_MEMORY_LIMIT_MIB is ${limitMib} and the ${gpu.name} has ${gpu.memoryMiB} MiB; set a smaller limit or none`;
+}

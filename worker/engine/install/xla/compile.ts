@@ -22,7 +22,7 @@ export async function compileXlaAddon(
   target: string,
   { xla, node }: HeaderDirectories,
   [compiler, ...options]: readonly [string, ...string[]] = ['g++'],
-  env: Readonly<Record<string, string>> = {},
+  env: NodeJS.ProcessEnv = {},
 ): Promise<void> {
   const addonApi = path.dirname(fileURLToPath(import.meta.resolve('node-addon-api')));
   const headers = [...includeDirectories.map((name) => path.join(xla, name)), node, addonApi];

@@ -2,11 +2,9 @@ import { existsSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import { EngineError } from '../../engine.ts';
-import { directoryOf } from '../wheel-set.ts';
+import { directoryOf } from '../wheel.ts';
 import type { XlaAddon } from './addon-api.ts';
 import { type CudaFiles, cudaFiles, prebuiltDirectory, xlaPaths } from './paths.ts';
-
-type Environment = Readonly<Record<string, string | undefined>>;
 
 export interface LoadedPlugin {
   addon: XlaAddon;
@@ -33,7 +31,7 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
 }
 
 /** What to do about a plugin that does not load. The installer keeps an existing directory, even a damaged one. */
-export function reinstallAdvice(device: 'cpu' | 'gpu', env: Environment): string {
+export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): string {
   const { root, wheels } = xlaPaths(env, device);
   const run = `run npx hayate install ${device}`;
   if (wheels === undefined) return `correct HAYATE_XLA_PLUGIN, or unset it and ${run}`;
@@ -42,7 +40,7 @@ export function reinstallAdvice(device: 'cpu' | 'gpu', env: Environment): string
 }
 
 /** Loads the addon and the plugin, which needs no driver. Throws EngineError `engineMissing`. */
-export function loadPlugin(device: 'cpu' | 'gpu', env: Environment): LoadedPlugin {
+export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): LoadedPlugin {
   const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
   const command = `npx hayate install ${device}`;
   const advice = reinstallAdvice(device, env);

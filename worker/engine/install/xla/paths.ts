@@ -2,11 +2,8 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { cacheRoot } from '../cache.ts';
-import { nvidiaDirectory } from '../cuda/libraries.ts';
-import { directoryOf, type WheelSet } from '../wheel-set.ts';
+import { directoryOf, type WheelSet } from '../wheel.ts';
 import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
-
-type Environment = Readonly<Record<string, string | undefined>>;
 
 export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../xla/addon');
 
@@ -40,7 +37,7 @@ export interface XlaPaths {
   wheels: WheelSet | undefined;
 }
 
-export function xlaPaths(env: Environment, device: 'cpu' | 'gpu'): XlaPaths {
+export function xlaPaths(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): XlaPaths {
   const root = cacheRoot(env);
   const name = addonFileName();
   const addon = path.join(existsSync(path.join(prebuiltDirectory, name)) ? prebuiltDirectory : root, name);
@@ -48,6 +45,13 @@ export function xlaPaths(env: Environment, device: 'cpu' | 'gpu'): XlaPaths {
   if (external) return { root, addon, plugin: path.resolve(external), isExternal: true, wheels: undefined };
   const wheels = pluginWheels[device];
   return { root, addon, plugin: path.join(directoryOf(root, wheels), pluginFiles[device]), isExternal: false, wheels };
+}
+
+/** Whether the files of XLA for `device` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
+export function isInstalled(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): boolean {
+  const { plugin, addon, isExternal } = xlaPaths(env, device);
+  // HAYATE_XLA_PLUGIN usually names a CUDA plugin, which must not become the default of CPU jobs.
+  return (isExternal ? device === 'gpu' : existsSync(plugin)) && existsSync(addon);
 }
 
 /** Paths of the addon's source files, relative to `directory`. */
@@ -76,7 +80,7 @@ export interface CudaFiles {
 }
 
 /** Locates NVIDIA's wheels in the site-packages directory that contains `plugin`. */
-export function cudaFiles(plugin: string, env: Environment): CudaFiles {
+export function cudaFiles(plugin: string, env: NodeJS.ProcessEnv): CudaFiles {
   const nvidia = nvidiaDirectory(plugin);
   const libraries = path.join(nvidia, 'cu13/lib');
   const orSoname = (file: string) => (existsSync(file) ? file : path.basename(file));
@@ -90,4 +94,28 @@ export function cudaFiles(plugin: string, env: Environment): CudaFiles {
       path.join(nvidia, file),
     ),
   };
+}
+
+const cudaFile = /^lib(cudart|cublas|cublasLt|cudnn|nvrtc)\.so\.\d+$/;
+
+/** NVIDIA's wheels are in the same site-packages directory as the CUDA plugin. */
+function nvidiaDirectory(plugin: string): string {
+  return path.resolve(plugin, '../../../nvidia');
+}
+
+/**
+ * Lists CUDA libraries of any version in the dynamic linker's search order: the RPATH of `plugin`, `libraryPath`
+ * (LD_LIBRARY_PATH), then the system libraries in `linker` (the output of `ldconfig -p`).
+ */
+export function findCudaFiles(plugin: string, libraryPath: string | undefined, linker: string): string[] {
+  const rpath = ['cu13/lib', 'cudnn/lib'].map((name) => path.join(nvidiaDirectory(plugin), name));
+  const installed = [...rpath, ...(libraryPath ?? '').split(':')].flatMap((directory) => {
+    try {
+      return readdirSync(directory).map((name) => path.join(directory, name));
+    } catch {
+      return [];
+    }
+  });
+  const system = [...linker.matchAll(/=> (\S+)$/gm)].map(([, file]) => file as string);
+  return [...installed, ...system].filter((file) => cudaFile.test(path.basename(file)));
 }

@@ -1,4 +1,4 @@
-import type { PartialWheel, WheelSet } from '../wheel-set.ts';
+import type { PartialWheel, WheelSet } from '../wheel.ts';
 
 export const pluginFiles = {
   cpu: 'xla_plugins/xla_cpu_pjrt/xla_cpu_pjrt.so',

@@ -6,8 +6,8 @@ import path from 'node:path';
 import { env, execPath } from 'node:process';
 import { promisify } from 'node:util';
 import { runCommand } from '../../install/command.ts';
-import { installProblem } from '../../install/installed.ts';
 import { loadPlugin } from '../../install/xla/load.ts';
+import { installProblem } from '../../testing/native-setup.ts';
 import { skipTest } from '../../testing/skip.ts';
 
 /** Creates an NCCL unique id, which needs NCCL and a network interface but no GPU. */

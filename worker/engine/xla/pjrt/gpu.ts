@@ -1,5 +1,4 @@
-import { architectureProblem, multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
-import { limitProblem } from '../../install/cuda/memory-limit.ts';
+import { architectureProblem, limitProblem, multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
 import type { GpuProperties, XlaAddon } from '../../install/xla/addon-api.ts';
 import type { AddonClient } from './addon-client.ts';
 

@@ -1,6 +1,6 @@
 import { availableParallelism, cpus } from 'node:os';
 import { EngineError } from '../../engine.ts';
-import { gpuMemoryLimitMib } from '../../install/cuda/memory-limit.ts';
+import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
 import { intraOpThreads } from '../../threads.ts';
 import { AddonClient } from './addon-client.ts';

@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { requiredCudaLibraries } from './cuda/gpu-support.ts';
 import { InstallError } from './install-error.ts';
-import { directoryOf, diskBytesOf, installWheels, missingWheels, type PartialWheel } from './wheel-set.ts';
+import { directoryOf, diskBytesOf, installWheels, missingWheels, type PartialWheel } from './wheel.ts';
 import { pluginWheels } from './xla/wheels.ts';
 
 const digest = (text: string) => createHash('sha256').update(text).digest('hex');

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { findCudaFiles } from './libraries.ts';
+import { findCudaFiles } from './paths.ts';
 
 describe('findCudaFiles @native', () => {
   it('searches beside the plugin, then LD_LIBRARY_PATH, then the system paths', () => {
