@@ -295,9 +295,17 @@ export const trainingJobStatus = z.object({
       'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
     ),
   preparation: z
-    .object({ attempt: z.int32(), tokenizedRows: z.int().optional(), downloadedBytes: z.int().optional(), time })
+    .object({
+      attempt: z.int32(),
+      tokenizedRows: z.int().optional(),
+      downloadedBytes: z.int().optional(),
+      loadedTensors: z.int().optional(),
+      time,
+    })
     .optional()
-    .describe('Tokenizing of text and download of weights by rank 0 during startup. time: when a count last changed.'),
+    .describe(
+      'Tokenizing of text, and download and loading of weights, by rank 0 during startup. time: when a count last changed.',
+    ),
   scheduling: schedulingStatus.optional(),
   goodput: goodput.optional(),
   progress: progress.optional(),

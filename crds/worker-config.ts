@@ -211,6 +211,8 @@ export const workerReport = z.object({
   tokenizedRows: z.int().optional(),
   /** Progress of downloading pretrained weights, until training starts. */
   download: z.object({ bytes: z.int(), totalBytes: z.number() }).optional(),
+  /** Progress of reading and quantizing initial weights, until training starts. */
+  loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
   firstStepSeconds: z.number().optional(),
   initialWeights,
@@ -246,8 +248,8 @@ export const workerReport = z.object({
 export type WorkerReport = z.output<typeof workerReport>;
 
 /** Whether rank 0 is not training, so that its step means nothing. */
-export function isOfStartup({ compilation, tokenizedRows, download, lostPeer }: WorkerReport): boolean {
-  return (compilation ?? tokenizedRows ?? download ?? lostPeer) !== undefined;
+export function isOfStartup({ compilation, tokenizedRows, download, loading, lostPeer }: WorkerReport): boolean {
+  return (compilation ?? tokenizedRows ?? download ?? loading ?? lostPeer) !== undefined;
 }
 
 /**

@@ -1,4 +1,4 @@
-/** Generates the worker's protobuf code and WASM reduction kernel. With `--check`, fails if they are out of date. */
+/** Generates the worker's protobuf code and WASM kernels. With `--check`, fails if they are out of date. */
 import { execFileSync } from 'node:child_process';
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -8,7 +8,12 @@ import { main as compile } from 'assemblyscript/asc';
 const root = path.resolve(import.meta.dirname, '../..');
 const wanted = new Map([
   ...protocols(),
-  ['worker/communication/reduce/generated/tree-sum.ts', await kernel()] as const,
+  await kernel(
+    'worker/communication/reduce/tree-sum.as',
+    'treeSumWasm',
+    '--importMemory --sharedMemory --maximumMemory 65536 --enable simd,threads,bulk-memory',
+  ),
+  await kernel('worker/engine/nf4.as', 'nf4Wasm', '--initialMemory 1 --enable simd'),
 ]);
 
 if (process.argv.includes('--check')) {
@@ -55,31 +60,27 @@ function protocols(): (readonly [string, string])[] {
   });
 }
 
-/** Embeds the kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
-async function kernel(): Promise<string> {
-  const source = readFileSync(path.join(root, 'worker/communication/reduce/tree-sum.as'), 'utf8');
+/** Embeds a kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
+async function kernel(file: string, variable: string, flags: string): Promise<readonly [string, string]> {
+  const { dir, name, base } = path.parse(file);
+  const source = readFileSync(path.join(root, file), 'utf8');
   let binary: Uint8Array | undefined;
   const { error } = await compile(
-    ['tree-sum.ts', '--outFile', 'tree-sum.wasm', '-O3', '--noAssert', '--runtime', 'stub', '--importMemory'].concat([
-      '--sharedMemory',
-      '--maximumMemory',
-      '65536',
-      '--enable',
-      'simd,threads,bulk-memory',
-    ]),
+    `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' '),
     {
-      readFile: (name) => (name === 'tree-sum.ts' ? source : null),
-      writeFile: (name, contents) => {
-        if (name === 'tree-sum.wasm' && typeof contents !== 'string') binary = contents;
+      readFile: (read) => (read === `${name}.ts` ? source : null),
+      writeFile: (written, contents) => {
+        if (written === `${name}.wasm` && typeof contents !== 'string') binary = contents;
       },
       listFiles: () => [],
     },
   );
-  if (error !== null || binary === undefined) throw new Error('tree-sum.as does not compile', { cause: error });
+  if (error !== null || binary === undefined) throw new Error(`${base} does not compile`, { cause: error });
   const lines =
     Buffer.from(binary)
       .toString('base64')
       .match(/.{1,118}/g) ?? [];
+  const header = `// Generated from ${path.basename(dir)}/${base} by \`npm run generate\`. Do not edit.`;
   const text = lines.map((line) => `  '${line}'`).join(' +\n');
-  return `// Generated from reduce/tree-sum.as by \`npm run generate\`. Do not edit.\nexport const treeSumWasm =\n${text};\n`;
+  return [path.join(dir, 'generated', `${name}.ts`), `${header}\nexport const ${variable} =\n${text};\n`];
 }

@@ -215,11 +215,12 @@ function decimal(value: number, digits = 6): string {
   return String(Number(value.toPrecision(digits)));
 }
 
-function preparationIn({ job, tokenizedRows, download }: WorkerReport): Observed['preparation'] {
-  if (tokenizedRows === undefined && download === undefined) return undefined;
+function preparationIn({ job, tokenizedRows, download, loading }: WorkerReport): Observed['preparation'] {
+  if ((tokenizedRows ?? download ?? loading) === undefined) return undefined;
   return {
     attempt: job.attempt,
     ...(tokenizedRows !== undefined && { tokenizedRows }),
     ...(download && { downloadedBytes: download.bytes }),
+    ...(loading && { loadedTensors: loading.tensors }),
   };
 }

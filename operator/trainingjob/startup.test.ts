@@ -68,14 +68,22 @@ describe('a job that tokenizes its data and downloads its weights', () => {
   it('times out only after limits.startupSeconds without progress', () => {
     const cluster = stuckCluster('ContainerCreating');
     for (const name of cluster.podNames) cluster.run(name, false);
-    for (const progress of [{ tokenizedRows: 5 }, { tokenizedRows: 9 }, { download: { bytes: 1, totalBytes: 2 } }]) {
+    for (const progress of [
+      { tokenizedRows: 5 },
+      { tokenizedRows: 9 },
+      { download: { bytes: 1, totalBytes: 2 } },
+      ...[1, 2].map((tensors) => ({ download: { bytes: 2, totalBytes: 2 }, loading: { tensors, total: 3 } })),
+    ]) {
       cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 0, totalSteps: 9, engine: 'xla', ...progress };
       cluster.reconcile();
       cluster.nowMs += 800 * second;
       cluster.reconcile();
     }
     const { preparation, progress, failures } = cluster.status;
-    assert.deepEqual([preparation?.downloadedBytes, progress, failures], [1, undefined, undefined]);
+    assert.deepEqual(
+      [preparation?.downloadedBytes, preparation?.loadedTensors, progress, failures],
+      [2, 2, undefined, undefined],
+    );
     cluster.nowMs += 100 * second;
     cluster.reconcile();
     assert.match(cluster.status.failures?.[0]?.message ?? '', /not ready within limits.startupSeconds/);

@@ -78,11 +78,12 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
     : { attempt, done, cached, total, time: timestamp(nowMs) };
 }
 
-/** Like {@link compilationOf}, for tokenizing and downloading. */
+/** Like {@link compilationOf}, for tokenizing, downloading and loading. */
 export function preparationOf({ status, preparation: reported, nowMs }: Observed): TrainingJobStatus['preparation'] {
   const known = status.preparation?.attempt === status.attempt ? status.preparation : undefined;
   if (reported === undefined || reported.attempt !== status.attempt) return known;
-  const isSame = known?.tokenizedRows === reported.tokenizedRows && known?.downloadedBytes === reported.downloadedBytes;
+  const counts = ['tokenizedRows', 'downloadedBytes', 'loadedTensors'] as const;
+  const isSame = counts.every((count) => known?.[count] === reported[count]);
   return isSame ? known : { ...reported, time: timestamp(nowMs) };
 }
 

@@ -15,7 +15,7 @@ import type { Tf } from '../engine/tf.ts';
 import type { BuildOptions } from '../model-files/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
-import { buildOptions, optimizer, validationStride } from './fine-tuning.ts';
+import { buildOptions, optimizer, splitOf } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -41,7 +41,7 @@ const text = textData<Parameters>({
 export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) =>
-    build(tf, parameters, { ...(await text.shape(parameters)), packed: parameters.packing }),
+    build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: parameters.packing }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: text.training,
@@ -94,7 +94,7 @@ async function validationDocuments({ data, validationData, format }: Parameters)
   for (const file of await openFiles(validationData ?? data, textExtensions, {})) {
     for await (const { value } of readRows(file, { columns: columnsOf({ format }), sampleBy: 'line', skip() {} })) {
       detected ??= detectFormat(value, { format });
-      if (validationData === undefined && index++ % validationStride > 0) continue;
+      if (validationData === undefined && splitOf(index++) === 'training') continue;
       if (documents.push(exampleOf(value, detected, {}) as Document) === 3) return documents;
     }
   }

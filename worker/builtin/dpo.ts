@@ -32,7 +32,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openLanguageModel(parameters);
-    const options = { ...(await data.shape(parameters)), packed: true, ...buildOptions(parameters) };
+    const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
     const [reference, policy] = [build(tf, { ...options, lora: undefined }), build(tf, options)];
     [reference.name, policy.name, reference.trainable] = ['reference', 'policy', false];
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
@@ -44,7 +44,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     optimizer({ ...parameters, learningRate: parameters.learningRate ?? (parameters.lora ? 1e-5 : 1e-6) }),
   data: data.training,
   exampleTargets: async ({ parameters, batchSize }) => {
-    const tokens = batchSize * (await data.shape(parameters)).sequenceLength;
+    const tokens = batchSize * (await data.describe(parameters)).shape.sequenceLength;
     return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
   },
   validation: {

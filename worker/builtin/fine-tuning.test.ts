@@ -8,7 +8,7 @@ import { fixture, start } from '../model-files/hugging-face/testing/fine-tune.ts
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
-import { fineTuningParameters, openSplit } from './fine-tuning.ts';
+import { fineTuningParameters, openSplit, splitOf } from './fine-tuning.ts';
 
 const examples = join(import.meta.dirname, '../../crds/examples');
 
@@ -119,8 +119,8 @@ describe('the built-in fine-tuning programs', function () {
           assert.equal(samples[0]!.y.length, expectedLength);
           return [...new Set(samples.flatMap(({ y }) => [...y].filter((id) => id > 0)))].sort((a, b) => a - b);
         };
-        assert.deepEqual(await labelsOf(await program.validation!.data(context)), [2, 12]);
-        assert.deepEqual(await labelsOf(await program.data(context)), [3, 4, 5, 6, 7, 8, 9, 10, 11, 13]);
+        assert.deepEqual(await labelsOf(await program.validation!.data(context)), [2]);
+        assert.deepEqual(await labelsOf(await program.data(context)), [3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
       }
     } finally {
       rmSync(folder, { recursive: true });
@@ -133,6 +133,21 @@ describe('the built-in fine-tuning programs', function () {
       /llama, mistral, qwen2, qwen3, not bert/,
     );
     await assert.rejects(train('image-classification', { model: fixture('gpt2'), ...images }), /resnet, not gpt2/);
+  });
+
+  it('hold out a tenth of every class, whether the classes are sorted or periodic', () => {
+    const heldOut = [...Array(3000).keys()].filter((index) => splitOf(index) === 'validation');
+    for (const classes of [2, 3, 5, 10, 11]) {
+      const expected = 300 / classes;
+      for (const classOf of [(at: number) => at % classes, (at: number) => Math.floor((at * classes) / 3000)]) {
+        const counts = [...Map.groupBy(heldOut, classOf).values()].map(({ length }) => length);
+        assert.equal(
+          counts.filter((count) => count > expected / 2 && count < 2 * expected).length,
+          classes,
+          counts.join(),
+        );
+      }
+    }
   });
 
   it('put every sample into exactly one split', async () => {

@@ -55,12 +55,19 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
   };
 }
 
-/** Without `validationData`, every tenth sample is held out. An image folder is sorted, so this stratifies by class. */
-export const validationStride = 10;
-
 export type Split = 'training' | 'validation';
 
-export const splitOf = (index: number): Split => (index % validationStride === 0 ? 'validation' : 'training');
+const blockSize = 10;
+
+/**
+ * Without `validationData`, one sample of each block is held out, which stratifies sorted data. A hash of the block
+ * chooses it, because a fixed place would find only one class in periodic data. Sample 0 is always held out.
+ */
+export function splitOf(index: number): Split {
+  const mixed = Math.imul(Math.floor(index / blockSize), 0x9e3779b1);
+  const hash = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b) >>> 0;
+  return index % blockSize === Math.floor((blockSize * hash) / 2 ** 32) ? 'validation' : 'training';
+}
 
 export async function openSplit(
   split: Split,
@@ -71,12 +78,6 @@ export async function openSplit(
   const all = await open(data);
   if (all.numSamples < 2)
     throw new ProgramError('badBatch', `${data} has only one sample; add data, or set validationData`);
-  const validationSamples = Math.ceil(all.numSamples / validationStride);
-  const indexOf = (index: number) =>
-    split === 'training' ? index + 1 + Math.floor(index / (validationStride - 1)) : index * validationStride;
-  return {
-    ...all,
-    numSamples: split === 'training' ? all.numSamples - validationSamples : validationSamples,
-    getItem: (index, random) => all.getItem(indexOf(index), random),
-  };
+  const indices = new Uint32Array(all.numSamples).map((_, index) => index).filter((index) => splitOf(index) === split);
+  return { ...all, numSamples: indices.length, getItem: (index, random) => all.getItem(indices[index]!, random) };
 }

@@ -1,13 +1,9 @@
 import { z } from 'zod';
-import { sharedAcrossThreads } from '../data/scope.ts';
-import { openFiles } from '../data/shards/files.ts';
-import { readRows, textExtensions } from '../data/text/rows.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
 import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
-import { isRecord } from '../program/options.ts';
-import { ProgramError } from '../program/program-error.ts';
+import { ProgramError, textOf } from '../program/program-error.ts';
 import { buildOptions, openModel, optimizer } from './fine-tuning.ts';
 import { textData, textParameters } from './text.ts';
 
@@ -23,10 +19,23 @@ const data = textData<Parameters>({
     tokenizer: (await openEncoder(parameters)).tokenizer,
     format: 'classification',
     column: parameters.textColumn,
-    labels: { column: parameters.labelColumn, values: await labelValues(parameters) },
+    labels: {
+      column: parameters.labelColumn,
+      allowed: parameters.classes && [...parameters.classes, ...indicesOf(parameters.classes)],
+    },
   }),
   isPacked: () => false,
-  samples: classifiedSamples,
+  async samples(corpus, options, parameters, training) {
+    const classes = await classesOf(parameters, training.labels);
+    // The column holds the name of each class, or else its index.
+    const values = training.labels.every((label) => classes.includes(label)) ? classes : indicesOf(classes);
+    const classOf = corpus.labels.map((label) => {
+      if (values.includes(label)) return values.indexOf(label);
+      const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
+      throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);
+    });
+    return { ...classifiedSamples(corpus, options, classOf), classes };
+  },
 });
 
 /** Fine-tunes BERT on rows with a text and its class. */
@@ -34,14 +43,14 @@ export default defineTraining({
   parameters: schema,
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const labels = await classesOf(parameters).catch(placeholderClasses);
-    return build(tf, { ...(await data.shape(parameters)), labels, ...buildOptions(parameters) });
+    const { shape, labels: found = ['LABEL_0', 'LABEL_1'] } = await data.describe(parameters);
+    return build(tf, { ...shape, labels: await classesOf(parameters, found), ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
-  data: async (context) => await withClasses(data.training, context),
+  data: data.training,
   validation: {
-    data: async (context) => await withClasses(data.validation, context),
+    data: data.validation,
     metrics: ['accuracy', 'macroF1Score', 'confusionMatrix'],
     onStart: true,
     everyEpochs: 1,
@@ -55,57 +64,20 @@ async function openEncoder(parameters: Parameters) {
   throw modelError(parameters.model, `text-classification needs a model of type bert, not ${type}`);
 }
 
-/** A job for a cluster must also be validated on a machine that lacks its data. On a worker, `data` then fails. */
-function placeholderClasses(error: unknown): string[] {
-  for (let cause = error; cause instanceof Error; cause = cause.cause)
-    if ('code' in cause && cause.code === 'ENOENT') return ['LABEL_0', 'LABEL_1'];
-  throw error;
-}
+const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 
-async function withClasses(open: typeof data.training, context: { parameters: Parameters }) {
-  return { ...(await open(context)), classes: await classesOf(context.parameters) };
-}
-
-/** If the data has the classes of the pretrained head, by name or index, they keep their labels and so the head. */
-async function classesOf(parameters: Parameters): Promise<string[]> {
+/**
+ * If the data has the classes of the pretrained head, by name or index, they keep their labels and so the head.
+ * @param found the distinct labels of the training data
+ */
+async function classesOf(parameters: Parameters, found: readonly string[]): Promise<string[]> {
   if (parameters.classes !== undefined) return parameters.classes;
-  const found = await valuesInData(parameters);
+  if (found.length < 2) {
+    const problem = `column ${parameters.labelColumn} of ${parameters.data} has only ${textOf(found)}`;
+    throw new ProgramError('badBatch', `${problem}; set labelColumn to a column with at least 2 classes`);
+  }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
   const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));
-  return isAll(known) || isAll(known.map((_, index) => String(index))) ? known : found;
-}
-
-/** What the label column holds for each class: its name, or with `classes` perhaps its index. */
-async function labelValues(parameters: Parameters): Promise<readonly string[]> {
-  const found = await valuesInData(parameters);
-  const classes = await classesOf(parameters);
-  const indices = classes.map((_, index) => String(index));
-  const matches = (values: readonly string[]) => found.filter((value) => values.includes(value)).length;
-  return matches(indices) > matches(classes) ? indices : classes;
-}
-
-/** More suggest that the column holds something else, such as an id. */
-const maxClasses = 10_000;
-const scans = new WeakMap<Parameters, Promise<string[]> | string[]>();
-
-/** The distinct labels of the training data, sorted. Corrupt rows are reported when the text is tokenized. */
-async function valuesInData(parameters: Parameters): Promise<string[]> {
-  const { data: location, labelColumn, classes } = parameters;
-  const scan = async () => {
-    const values = new Set<string>();
-    for (const file of await openFiles(location, textExtensions, {})) {
-      for await (const { value: row } of readRows(file, { columns: [labelColumn], sampleBy: 'line', skip() {} })) {
-        const value = (isRecord(row) ? row[labelColumn] : undefined) ?? '';
-        if (typeof value !== 'object' && value !== '' && values.size <= maxClasses)
-          values.add(`${value as string | number}`);
-      }
-    }
-    if (values.size > maxClasses || values.size < (classes === undefined ? 2 : 1)) {
-      const problem = `column ${labelColumn} of ${location} has ${values.size > maxClasses ? 'too many' : values.size} distinct values`;
-      throw new ProgramError('badBatch', `${problem}; set labelColumn to a column with 2 to ${maxClasses} classes`);
-    }
-    return [...values].sort((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
-  };
-  if (!scans.has(parameters)) scans.set(parameters, sharedAcrossThreads(`labels ${labelColumn} ${location}`, scan));
-  return await scans.get(parameters)!;
+  if (isAll(known) || isAll(indicesOf(known))) return known;
+  return found.toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
 }

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Corpus } from '../data/text/corpus.ts';
-import { documentLimit, type SampleOptions } from '../data/text/samples.ts';
+import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { causalModelTypes, modelError } from '../model-files/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
@@ -22,14 +22,23 @@ export const openChatTokenizer = async (parameters: Parameters) => (await openLa
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
   isPacked: (parameters: P) => boolean;
-  samples: (corpus: Corpus, options: SampleOptions, parameters: P) => IndexedDataset;
+  samples: (
+    corpus: Corpus,
+    options: SampleOptions,
+    parameters: P,
+    training: Corpus,
+  ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
 /** Limits of the default length. Plain text loses nothing by being split. */
 const [maxTextLength, maxRowLength] = [1024, 4096];
 
 /** What a model takes from its data. */
-type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
+interface DataDescription {
+  shape: SampleShape;
+  /** Those of the training corpus. Missing if the data cannot be read. */
+  labels?: readonly string[];
+}
 
 /** The datasets of a program that reads text, and the shape of their samples. */
 export function textData<P extends Parameters>(task: TextTask<P>) {
@@ -42,38 +51,41 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const validation = isSplit ? training : (await openCorpus(validationData, corpusOptions)).corpus;
     if (isSplit && training.ends.length < 2 * rowsPerExample(training))
       throw new ProgramError('badBatch', `${data} has only one row; add rows, or set validationData`);
-    const needed = Math.max(lengthFor(training), lengthFor(validation));
-    const sequenceLength = parameters.sequenceLength ?? (await withinContext(needed, parameters));
-    const optionsOf = (split: Split): SampleOptions => {
+    const optionsOf = (split: Split, shape: SampleShape): SampleOptions => {
       const includes = (row: number) => !isSplit || splitOf(row) === split;
-      return { name: `${split} data`, tokenizer, sequenceLength, padId: 0, includes };
+      return { name: `${split} data`, tokenizer, padId: 0, includes, ...shape };
     };
-    const maxDocuments = task.isPacked(parameters) ? documentLimit(training, optionsOf('training')) : undefined;
+    const maxLength =
+      parameters.sequenceLength ??
+      (await withinContext(training.format === 'text' ? maxTextLength : maxRowLength, parameters));
+    const needed = Math.min(maxLength, Math.max(lengthFor(training), lengthFor(validation)));
+    const padded = { sequenceLength: parameters.sequenceLength ?? needed };
+    const shape = task.isPacked(parameters) ? packedShape(training, optionsOf('training', padded), maxLength) : padded;
     const samples = (split: Split) =>
-      task.samples({ training, validation }[split], { ...optionsOf(split), maxDocuments }, parameters);
-    return { shape: { sequenceLength, maxDocuments }, samples };
+      task.samples({ training, validation }[split], optionsOf(split, shape), parameters, training);
+    return { shape, labels: training.labels, samples };
   }
 
   /** The model is traced several times. */
-  const shapes = new WeakMap<P, Promise<SampleShape>>();
+  const descriptions = new WeakMap<P, Promise<DataDescription>>();
 
-  async function shape(parameters: P): Promise<SampleShape> {
+  async function describe(parameters: P): Promise<DataDescription> {
     // `data` reports its own errors. A job for a cluster must also be validated on a machine that lacks its data.
     const withoutData = async () => ({
-      sequenceLength: parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters)),
+      shape: { sequenceLength: parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters)) },
     });
-    if (!shapes.has(parameters))
-      shapes.set(
+    if (!descriptions.has(parameters))
+      descriptions.set(
         parameters,
-        open(parameters).then((opened) => opened.shape, withoutData),
+        open(parameters).then(({ shape, labels }) => ({ shape, labels }), withoutData),
       );
-    return await shapes.get(parameters)!;
+    return await descriptions.get(parameters)!;
   }
 
   return {
-    shape,
-    training: async ({ parameters }: { parameters: P }) => (await open(parameters)).samples('training'),
-    validation: async ({ parameters }: { parameters: P }) => (await open(parameters)).samples('validation'),
+    describe,
+    training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
+    validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
   };
 }
 
@@ -81,13 +93,13 @@ const rowsPerExample = ({ format }: Corpus) => (format === 'preference' ? 2 : 1)
 
 /** The longest example, rounded up to a size that suits tensor cores. */
 function lengthFor(corpus: Corpus): number {
-  const { ends, format } = corpus;
+  const { ends } = corpus;
   const rows = rowsPerExample(corpus);
   let longest = 1;
   for (let last = rows - 1; last < ends.length; last += rows)
     longest = Math.max(longest, ends[last]! - (ends[last - rows] ?? 0) - rows);
   const multiple = longest > 256 ? 64 : 8;
-  return Math.min(multiple * Math.ceil(longest / multiple), format === 'text' ? maxTextLength : maxRowLength);
+  return multiple * Math.ceil(longest / multiple);
 }
 
 async function withinContext(length: number, parameters: Parameters): Promise<number> {

@@ -45,12 +45,7 @@ export function chooseEngine(
     ...(device === 'gpu' ? contradictions(overrides, request) : []),
   ];
   if (problems.length > 0) return { ok: false, class: 'configuration', problems };
-  const { precision, deterministic } = request;
-  const settings: EngineSettings = {
-    device,
-    precision: precisions[precision],
-    ...(deterministic && { deterministic }),
-  };
+  const settings = xlaSettings({ ...request, device });
   const choose = (name: EngineName, reason: string): EngineChoice => ({
     ok: true,
     engine: name,
@@ -64,6 +59,10 @@ export function chooseEngine(
   }
   if (engine !== undefined) return choose(engine, 'chosen by HAYATE_ENGINE');
   return isInstalled('cpu') ? choose('xla', 'installed on this machine') : choose('wasm', 'the default');
+}
+
+export function xlaSettings({ device, precision, deterministic }: EngineRequest): EngineSettings {
+  return { device, precision: precisions[precision], ...(deterministic && { deterministic }) };
 }
 
 /** The requested settings that only XLA implements. */

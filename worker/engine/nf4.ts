@@ -1,3 +1,4 @@
+import { nf4Wasm } from './generated/nf4.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
@@ -10,6 +11,7 @@ import { elementsOf } from './tensor.ts';
  */
 
 export const nf4BlockSize = 64;
+const wordsPerBlock = nf4BlockSize / 8;
 
 /** The quantiles of the normal distribution, scaled to [−1, 1]. From appendix E of the paper. */
 export const nf4Levels = Float32Array.from([
@@ -22,30 +24,44 @@ const midpoints = nf4Levels.slice(1).map((level, at) => (level + nf4Levels[at]!)
 export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shape) / nf4BlockSize);
 
 /** The shape of a quantized matrix. It takes 4.5 bits per element. */
-export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4BlockSize / 8)];
+export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + wordsPerBlock)];
+
+interface Kernel {
+  memory: { buffer: ArrayBuffer };
+  quantize: (values: number, blocks: number, midpoints: number, maxima: number, codes: number) => void;
+}
+
+/** Node's type declarations lack it. */
+declare const WebAssembly: {
+  Module: new (bytes: Uint8Array) => object;
+  Instance: new (module: object) => { exports: Kernel };
+};
+
+let kernel: Kernel | undefined;
+/** They fit into the kernel's one page of memory. */
+const blocksPerCall = 128;
 
 /** @param values `[outputs, inputs]` */
 export function quantizeNf4(values: Float32Array): Float32Array {
+  kernel ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(nf4Wasm, 'base64'))).exports;
+  const { buffer } = kernel.memory;
+  const input = new Float32Array(buffer, 0, blocksPerCall * nf4BlockSize);
+  const maxima = new Uint32Array(buffer, input.byteLength, blocksPerCall);
+  const codes = new Uint32Array(buffer, maxima.byteOffset + maxima.byteLength, blocksPerCall * wordsPerBlock);
+  const midpointsAt = codes.byteOffset + codes.byteLength;
+  new Float32Array(buffer, midpointsAt).set(midpoints);
+
   const blocks = nf4Blocks([values.length]);
-  const packed = new Float32Array(nf4Shape([values.length])[0]!);
-  const codes = new Uint32Array(packed.buffer, 4 * blocks);
-  for (let block = 0; block < blocks; block++) {
-    const [first, end] = [block * nf4BlockSize, Math.min(values.length, (block + 1) * nf4BlockSize)];
-    let absmax = 0;
-    for (let at = first; at < end; at++) absmax = Math.max(absmax, Math.abs(values[at]!));
-    packed[block] = absmax;
-    const scale = absmax === 0 ? 0 : Math.fround(1 / absmax);
-    for (let at = first; at < end; at++) {
-      const scaled = Math.fround(values[at]! * scale);
-      // A binary search without branches, which would be mispredicted half of the time.
-      let code = 8 * Number(scaled > midpoints[7]!);
-      code += 4 * Number(scaled > midpoints[code + 3]!);
-      code += 2 * Number(scaled > midpoints[code + 1]!);
-      code += Number(scaled > midpoints[code]!);
-      codes[at >>> 3]! |= code << (4 * (at & 7));
-    }
+  const packed = new Uint32Array(nf4Shape([values.length])[0]!);
+  for (let first = 0; first < blocks; first += blocksPerCall) {
+    const part = values.subarray(first * nf4BlockSize, (first + blocksPerCall) * nf4BlockSize);
+    const count = nf4Blocks([part.length]);
+    input.fill(0, part.length).set(part);
+    kernel.quantize(input.byteOffset, count, midpointsAt, maxima.byteOffset, codes.byteOffset);
+    packed.set(maxima.subarray(0, count), first);
+    packed.set(codes.subarray(0, count * wordsPerBlock), blocks + first * wordsPerBlock);
   }
-  return packed;
+  return new Float32Array(packed.buffer);
 }
 
 /** Returns the matrix in the order of TensorFlow.js, `[inputs, outputs]`. */

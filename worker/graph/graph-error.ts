@@ -1,7 +1,7 @@
 import { EngineError } from '../engine/engine.ts';
 import { textOf } from '../program/program-error.ts';
 
-export type GraphErrorCode = 'dataDependent' | 'noGradient' | 'unsupported' | 'modelFailed';
+export type GraphErrorCode = 'dataDependent' | 'noGradient' | 'unsupported' | 'needsXla' | 'modelFailed';
 
 /** The program cannot be captured as a graph. The message names the op and suggests a fix. */
 export class GraphError extends Error {

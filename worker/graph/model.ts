@@ -142,7 +142,7 @@ export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, is
     throw new GraphError('unsupported', 'quantized weights cannot be trained; add lora, or remove quantization');
   if (quantized.length > 0 && !isCompiled) {
     const advice = 'run `hayate install cpu` or `hayate install gpu` (Linux x64), or remove quantization';
-    throw new GraphError('unsupported', `quantization needs the XLA engine; ${advice}`);
+    throw new GraphError('needsXla', `quantization needs the XLA engine; ${advice}`);
   }
 }
 

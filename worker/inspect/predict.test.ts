@@ -13,14 +13,21 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-predict-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  async function dryRun(builtin: string, model: string, more: object, fields: object, options: DryRunOptions) {
+  async function dryRun(
+    builtin: string,
+    model: string,
+    more: object,
+    fields: object,
+    options: DryRunOptions,
+    variables = {},
+  ) {
     cpSync(fixture(model), folder, { recursive: true });
     cpSync(fixture('llama3/tokenizer.json'), join(folder, 'tokenizer.json'));
     const parameters = { model: folder, data: join(folder, 'absent.jsonl'), ...more };
     const training = { program: { builtin }, parameters, globalBatchSize: 2, steps: 1 };
     const spec = trainingJobSpec.parse({ workers: { replicas: 2 }, training, ...fields });
     const job = { name: 'job', namespace: 'default', spec };
-    const env = { ...process.env, HAYATE_ENGINE: undefined };
+    const env = { ...process.env, HAYATE_ENGINE: undefined, ...variables };
     return await predict({ job, options, cwd: folder, volume: folder }, env, () => {});
   }
   const qlora = { quantization: 'nf4', lora: { rank: 1, targetModules: ['o_proj'] } };
@@ -46,6 +53,24 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const { prediction } = await dryRun('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }, options);
     assert.equal(prediction.sharding, 'Full');
     assert.equal(prediction.scaling?.worlds.length, 1);
+  });
+
+  it('estimates what needs XLA on a machine without it, and says that it cannot run there', async () => {
+    const withoutXla = { XDG_CACHE_HOME: folder };
+    const validate = (more: object, fields: object, variables: object) =>
+      dryRun('causal-lm', 'qwen3', more, fields, { checksInputs: true }, variables);
+    for (const [more, fields] of [
+      [qlora, {}],
+      [{}, { memory: { sharding: 'Full' } }],
+    ] as const) {
+      const { prediction, warnings } = await validate(more, fields, withoutXla);
+      assert.equal(prediction.engine, undefined);
+      assert.match(
+        warnings.join(),
+        /cannot run on this machine yet: .* needs the XLA engine; run `hayate install cpu`/,
+      );
+    }
+    await assert.rejects(validate(qlora, {}, { HAYATE_ENGINE: 'wasm' }), /needs the XLA engine/);
   });
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {

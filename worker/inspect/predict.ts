@@ -5,7 +5,7 @@ import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import { budgetBytesOf, estimatedTarget, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
-import { chooseEngine } from '../engine/choose-engine.ts';
+import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
 import type { CompileOptions } from '../engine/compiler.ts';
 import { usesCollectives } from '../engine/device-all-reduce.ts';
 import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
@@ -50,14 +50,28 @@ export interface DryRunReport extends InputCheck {
  * Loads a job's program, builds its model and plans a step. Throws a DryRunError with the reason if that fails.
  * @param env environment of a worker
  */
-export async function predict(
+export async function predict(request: DryRunRequest, env: Env, onRunning: OnRunning): Promise<DryRunReport> {
+  const { spec } = request.job;
+  try {
+    return await predictOn(await workersEngine(spec, env), request, env, onRunning);
+  } catch (error) {
+    const { cause } = error as { cause?: Error & { code?: string } };
+    if (cause?.code !== 'needsXla' || env['HAYATE_ENGINE']) throw error;
+    // This machine lacks XLA, but the job may be meant for a cluster, whose worker image has it.
+    const settings = xlaSettings({ device: 'cpu', ...spec.training });
+    const report = await predictOn({ engine: undefined, settings }, request, env, onRunning);
+    return { ...report, warnings: [...report.warnings, `it cannot run on this machine yet: ${cause.message}`] };
+  }
+}
+
+async function predictOn(
+  { engine, settings }: WorkersEngine,
   { job, options, cwd, volume }: DryRunRequest,
   env: Env,
   onRunning: OnRunning,
 ): Promise<DryRunReport> {
   const { spec } = job;
   const { checksInputs } = options;
-  const { engine, settings } = await workersEngine(spec, env);
   const { training, workers, memory, communication } = spec;
   const ranks = worldSizeOf(workers);
   const batchSize = training.globalBatchSize / ranks;
@@ -86,7 +100,7 @@ export async function predict(
     const duration = data && epochs !== undefined ? { epochs, steps: totalSteps(training, data.samples) } : undefined;
     // Checking the inputs needs no exact sizes, which would take a compilation.
     const isEstimate = engine === undefined || (checksInputs && engine.compiler !== undefined);
-    const isCompiled = settings.device === 'gpu' || engine?.compiler !== undefined;
+    const isCompiled = engine === undefined || settings.device === 'gpu' || engine.compiler !== undefined;
     const estimated = estimatedTarget(settings, settings.device === 'gpu' && usesCollectives(env), isCompiled);
     const target = isEstimate ? estimated : targetOf(engine);
     const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
@@ -201,11 +215,14 @@ async function dataOf(
   }
 }
 
-/** The engine that a worker of this job would use; undefined if it is not installed on this machine. */
-async function workersEngine(
-  { workers, training }: TrainingJobSpec,
-  env: Env,
-): Promise<{ engine: Engine | undefined; settings: EngineSettings }> {
+interface WorkersEngine {
+  /** Undefined if it is not installed on this machine. */
+  engine: Engine | undefined;
+  settings: EngineSettings;
+}
+
+/** The engine that a worker of this job would use. */
+async function workersEngine({ workers, training }: TrainingJobSpec, env: Env): Promise<WorkersEngine> {
   const device = deviceOf(workers);
   const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
   const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));

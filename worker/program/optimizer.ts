@@ -1,7 +1,7 @@
 /** A constant, a function of the zero-based update, or a schedule. A negative or non-finite rate fails the job. */
 export type LearningRate = number | ((step: number) => number) | LearningRateSchedule;
 
-/** Linear warmup followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
+/** Linear warmup from 0 followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
 export interface LearningRateSchedule {
   /** The rate at the end of the warmup, or at step 0 without one. */
   peak: number;

@@ -288,7 +288,7 @@ class Attempt {
         return telemetry.downloading(report.progress);
       case 'loading':
         this.#group?.coordinator?.restartStartupTimeout();
-        return log.info(`read ${report.tensors} of ${report.total} initial weights`);
+        return telemetry.loading(report.tensors, report.total);
       case 'completions':
         return telemetry.generated(report);
       case 'step':

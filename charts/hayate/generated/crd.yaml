@@ -933,7 +933,7 @@ versions:
                     format: date-time
               preparation:
                 type: object
-                description: "Tokenizing of text and download of weights by rank 0 during startup. time: when a count last changed."
+                description: "Tokenizing of text, and download and loading of weights, by rank 0 during startup. time: when a count last changed."
                 required:
                   - attempt
                   - time
@@ -947,6 +947,9 @@ versions:
                     type: integer
                     format: int64
                   downloadedBytes:
+                    type: integer
+                    format: int64
+                  loadedTensors:
                     type: integer
                     format: int64
                   time:

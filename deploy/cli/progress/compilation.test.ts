@@ -18,6 +18,11 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine(state, 80, 0), 'gpt2  tokenizing the data, 640 rows');
   });
 
+  it('shows the weights that have been loaded', () => {
+    const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8 } } };
+    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');
+  });
+
   it('shows the download of pretrained weights', () => {
     const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
     assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');

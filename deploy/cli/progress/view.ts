@@ -19,7 +19,7 @@ export function progressLine(state: JobState, columns: number, nowMs: number): s
   const isTraining =
     state.phase === 'Running' &&
     report !== undefined &&
-    (report.compilation ?? report.download ?? report.tokenizedRows) === undefined;
+    (report.compilation ?? report.download ?? report.loading ?? report.tokenizedRows) === undefined;
   if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
@@ -65,6 +65,10 @@ function waitingText(state: JobState): string {
   const { done = 0, total = 0, seconds = 0 } = state.report?.compilation ?? {};
   if (state.phase === 'Starting' && done < total) {
     return `${bar(done / total)} compiling, ${done}/${total} executables, ${seconds} s`;
+  }
+  const loading = state.report?.loading;
+  if (state.phase === 'Starting' && loading !== undefined) {
+    return `${bar(loading.tensors / loading.total)} loading the weights, ${loading.tensors}/${loading.total} tensors`;
   }
   const { bytes = 0, totalBytes = 0 } = state.report?.download ?? {};
   if (state.phase === 'Starting' && bytes < totalBytes) {

@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { parse } from 'yaml';
+import { splitOf } from '../../../worker/builtin/fine-tuning.ts';
 import { shuffledIndices } from '../../../worker/data/samples.ts';
 import type { PackedDataset } from '../../../worker/data/text/sequence.ts';
 import { transformersPython } from '../../../worker/model-files/hugging-face/testing/python.ts';
@@ -72,7 +73,14 @@ describe('the chat example @long', function () {
     writeFileSync(path.join(directory, 'start.yaml'), oneStep.replace(/( +)lora:/, '$1prompts: []\n$&'));
     await hayate('run', 'start.yaml');
     const adapter = path.join(directory, '.hayate/volume/checkpoints/models/default/start/adapter_model.safetensors');
-    const { before, after } = reference('train', { parameters, batches: await batchesOf(last.step), adapter });
+    const rows = readFileSync(parameters.data, 'utf8').trimEnd().split('\n');
+    const held_out = [...rows.keys()].filter((row) => splitOf(row) === 'validation');
+    const { before, after } = reference('train', {
+      parameters,
+      batches: await batchesOf(last.step),
+      held_out,
+      adapter,
+    });
     console.log(`      from ${first.metrics.loss} to ${last.metrics.loss}, and with TRL from ${before} to ${after}`);
     assert.ok(Math.abs(first.metrics.loss / before - 1) < 1e-4);
     assert.ok(Math.abs(last.metrics.loss / after - 1) < 0.02);

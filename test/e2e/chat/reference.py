@@ -29,7 +29,7 @@ def with_generation_tags(template):
     return template.replace(turn, "{% if message['role'] == 'assistant' %}" + answer + "{% else %}" + turn + "{% endif %}")
 
 
-def train(parameters, batches, adapter):
+def train(parameters, batches, held_out, adapter):
     """A batch lists the token ids of its rows, without their last one. TRL tokenizes and labels the rows itself.
 
     The matrices A start as in `adapter`, or at random if that is None.
@@ -53,8 +53,8 @@ def train(parameters, batches, adapter):
             folder, max_steps=len(batches), learning_rate=parameters["learningRate"], assistant_only_loss=True,
             use_cpu=True, bf16=False, gradient_checkpointing=False, save_strategy="no", report_to=[], disable_tqdm=True,
         )  # fmt: skip
-        training = datasets.Dataset.from_list([row for at, row in enumerate(rows) if at % 10 > 0])
-        validation = datasets.Dataset.from_list(rows[::10])
+        training = datasets.Dataset.from_list([row for at, row in enumerate(rows) if at not in held_out])
+        validation = datasets.Dataset.from_list([rows[at] for at in held_out])
         transformers.set_seed(0)
         trainer = Trainer(
             model, args, train_dataset=training, eval_dataset=validation, processing_class=tokenizer, peft_config=lora

@@ -14,10 +14,10 @@ describe('learningRateAt', () => {
     );
   });
 
-  it('warms up to the peak and then decays to the end value', () => {
-    assert.deepEqual(ratesOf({ peak: 1, warmupSteps: 4 }), [0.25, 0.5, 0.75, 1, 1, 1, 1, 1]);
+  it('warms up from 0 to the peak, as in transformers, and then decays to the end value', () => {
+    assert.deepEqual(ratesOf({ peak: 1, warmupSteps: 4 }), [0, 0.25, 0.5, 0.75, 1, 1, 1, 1]);
     const falling = { peak: 1, warmupSteps: 2, decay: 'linear', totalSteps: 6, end: 0.2 } as const;
-    assert.deepEqual(ratesOf(falling), [0.5, 1, 1, 0.8, 0.6, 0.4, 0.2, 0.2]);
+    assert.deepEqual(ratesOf(falling), [0, 0.5, 1, 0.8, 0.6, 0.4, 0.2, 0.2]);
     assert.deepEqual(ratesOf({ peak: 1, decay: 'cosine' }, 4), [1, 0.8536, 0.5, 0.1464]);
     assert.deepEqual(
       ratesOf({ peak: 1, decay: { milestones: [2, 5], gamma: 0.1 } }, 7),
@@ -26,7 +26,7 @@ describe('learningRateAt', () => {
   });
 
   it('warms up for a share of the updates, rounded up as in transformers', () => {
-    assert.deepEqual(ratesOf({ peak: 1, warmupRatio: 0.3, decay: 'cosine' }, 5), [0.5, 1, 1, 0.75, 0.25]);
+    assert.deepEqual(ratesOf({ peak: 1, warmupRatio: 0.3, decay: 'cosine' }, 5), [0, 0.5, 1, 0.75, 0.25]);
   });
 
   it('names the step for which a function returns an invalid rate', () => {

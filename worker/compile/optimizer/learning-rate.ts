@@ -17,7 +17,7 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
   const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
   const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
   // A decay that was shifted has begun, even if the share of a longer job would still be warming up.
-  if (step < warmupSteps && decayShift === 0) return (peak * (step + 1)) / warmupSteps;
+  if (step < warmupSteps && decayShift === 0) return (peak * step) / warmupSteps;
   if (decay === undefined) return peak;
   if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;
   const decayStart = warmupSteps + decayShift;

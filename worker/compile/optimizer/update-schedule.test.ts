@@ -7,7 +7,7 @@ describe('UpdateSchedule', () => {
     const learningRate = { peak: 1, warmupSteps: 2, decay: 'linear' } as const;
     const schedule = new UpdateSchedule({ learningRate, gradientAccumulationSteps: 2 }, { step: 0 }, 11);
     const rates = Array.from({ length: 11 }, (_, step) => schedule.learningRateOf(step));
-    assert.deepEqual(rates, [0.5, 0.5, 1, 1, 1, 1, 0.75, 0.75, 0.5, 0.5, 0.25]);
+    assert.deepEqual(rates, [0, 0, 0.5, 0.5, 1, 1, 0.75, 0.75, 0.5, 0.5, 0.25]);
   });
 
   it('numbers updates consecutively and fills their windows, whatever each attempt accumulates', () => {

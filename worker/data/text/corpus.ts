@@ -9,7 +9,7 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { dataScope, withScope } from '../scope.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
-import { columnsOf, detectFormat, type RowFormat, type TextFormat } from './documents.ts';
+import { columnsOf, detectFormat, labelOf, type RowFormat, type TextFormat } from './documents.ts';
 import { Encoder, type EncodeSettings, firstLabelOf } from './encode.ts';
 import { type EncodeResult, EncoderPool, encodeRows } from './encoder-pool.ts';
 import type { RowIndex } from './packing.ts';
@@ -19,8 +19,10 @@ import { sourceOf } from './tokenizer.ts';
 
 interface Description {
   format: TextFormat;
-  /** CRC-32 of the tokens and of the rows' lengths. */
+  /** CRC-32 of the tokens, the rows' lengths and the labels. */
   checksum: number;
+  /** The distinct classes of classified texts. The last token of such a row is an index into them. */
+  labels: string[];
   /** Corrupt rows. */
   skipped: SkippedSample[];
 }
@@ -44,6 +46,8 @@ const maxTokensInMemory = 2 ** 28;
 /** Each holds a tokenizer, which takes up to 500 MB. */
 const maxThreads = 8;
 const rowsPerRequest = 128;
+/** More suggest that the column holds something else, such as an id. */
+const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 
 /** Tokenizes the files, or finds the result in the cache. Corrupt rows are charged to the skip budget. */
@@ -187,6 +191,14 @@ async function tokenize(
   let batch: Queued[] = [];
   let [checksum, done] = [0, 0];
   const progress = throttledProgress();
+  const labels = new Map<string, number>();
+  const labelIndexOf = (row: unknown) => {
+    const label = labelOf(row, columns.labels!);
+    if (!labels.has(label)) labels.set(label, labels.size);
+    if (labels.size <= maxClasses) return labels.get(label)!;
+    const problem = `column ${columns.labels!.column} has more than ${maxClasses} distinct values`;
+    throw new ProgramError('badBatch', `${problem}; set labelColumn to the column of the classes`);
+  };
 
   const flush = async (keep: number) => {
     if (batch.length > 0) {
@@ -201,6 +213,7 @@ async function tokenize(
       const encoded = response.rows.flatMap((each, at) => {
         rows[at]!.after.forEach(skip);
         if (typeof each === 'string') skip(new SampleError(rows[at]!.file, rows[at]!.position, each));
+        else if (format === 'classification') each[0]![each[0]!.length - 1]! += labelIndexOf(rows[at]!.value);
         return typeof each === 'string' ? [] : each;
       });
       const index = Uint32Array.from(encoded.flatMap((tokens) => [tokens.length, firstLabelOf(tokens)]));
@@ -233,7 +246,7 @@ async function tokenize(
   await flush(0);
   unreadable.forEach(skip);
   if (format === undefined) throw emptyDataset(files);
-  return { format, checksum, skipped };
+  return { format, checksum: crc32([...labels.keys()].join(), checksum), labels: [...labels.keys()], skipped };
 }
 
 /** The tokens from `start` to `end` (exclusive). */

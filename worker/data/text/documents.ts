@@ -19,8 +19,8 @@ export interface DocumentOptions {
 
 export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
-  /** For `classification`: the column of the class, and the class of each of its values, by label. */
-  labels?: { column: string; values: readonly string[] };
+  /** For `classification`: the column of the class, and the values that it may have. */
+  labels?: { column: string; allowed: readonly string[] | undefined };
 }
 
 export type Message = Readonly<Record<string, unknown>> & { role: string; content: string };
@@ -39,7 +39,7 @@ export type Document = { kind: 'text'; text: string } | { kind: 'completion'; pr
 export type Example =
   | Document
   | { kind: 'preference'; chosen: Document; rejected: Document }
-  | { kind: 'classified'; text: string; label: number };
+  | { kind: 'classified'; text: string };
 
 const knownColumns = [
   'messages',
@@ -102,13 +102,20 @@ export function exampleOf(row: unknown, format: TextFormat, { column, promptColu
     }
     case 'preference':
       return preferenceOf(row, text);
-    case 'classification': {
-      const value = row[labels!.column];
-      const label = labels!.values.indexOf(String(value));
-      if (label < 0) throw new Error(`column ${labels!.column} is ${textOf(value)}, and not ${textOf(labels!.values)}`);
-      return { kind: 'classified', text: text(column ?? 'text'), label };
-    }
+    case 'classification':
+      labelOf(row, labels!);
+      return { kind: 'classified', text: text(column ?? 'text') };
   }
+}
+
+/** The class of a row, as the row spells it. Throws if it has none that is allowed. */
+export function labelOf(row: unknown, { column, allowed }: NonNullable<RowFormat['labels']>): string {
+  const value = (isRecord(row) ? row[column] : undefined) ?? '';
+  if (typeof value === 'object' || value === '') throw new Error(`column ${column} has no class in ${textOf(row)}`);
+  const label = `${value as string | number}`;
+  if (allowed?.includes(label) === false)
+    throw new Error(`column ${column} is ${textOf(value)}, and not ${textOf(allowed)}`);
+  return label;
 }
 
 /** As in TRL, a row without a prompt of the answers' type has it as their common beginning. */

@@ -51,12 +51,11 @@ export class Encoder {
   }
 
   /**
-   * The rows of a corpus for one example: two for a preference pair, whose labels start at the same token. The label of
-   * a classified text follows its tokens.
+   * The rows of a corpus for one example: two for a preference pair, whose labels start at the same token. The tokens of
+   * a classified text are followed by a place for its label.
    */
   encodeExample(example: Example): Uint32Array[] {
-    if (example.kind === 'classified')
-      return [Uint32Array.from([...this.#tokenizer.encode(example.text), example.label + labelBit])];
+    if (example.kind === 'classified') return [Uint32Array.from([...this.#tokenizer.encode(example.text), labelBit])];
     if (example.kind !== 'preference') return [this.encode(example)];
     const pair = [this.encode(example.chosen), this.encode(example.rejected)];
     const first = Math.min(...pair.map(firstLabelOf));

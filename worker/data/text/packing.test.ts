@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { generator } from '../../engine/random.ts';
-import { chooseMaxDocuments, planPacking } from './packing.ts';
+import { chooseMaxDocuments, chooseSequenceLength, planPacking } from './packing.ts';
 
 function indexOf(lengths: readonly number[]) {
   let end = 0;
@@ -57,6 +57,21 @@ describe('planPacking', () => {
         assert.deepEqual([kept, cut, dropped], [rows.length - tooLong - tooShort, tooLong, tooShort]);
       }),
     );
+  });
+
+  it('lengthens the samples of rows that are all about as long, unless few would remain', () => {
+    const random = generator(0);
+    const rows = Array.from({ length: 1000 }, () => 70 + Math.floor(58 * random()));
+    const request = { sequenceLength: 128, splitsRows: false, includes: () => true };
+    const paddingAt = (length: number) => {
+      const { positions, sampleEnds } = plan(rows, length, false);
+      return 1 - positions / (length * sampleEnds.length);
+    };
+    assert.ok(paddingAt(128) > 0.2);
+    const padding = paddingAt(chooseSequenceLength(indexOf(rows), request, 4096));
+    assert.ok(padding < 0.06, `${padding}`);
+    assert.equal(chooseSequenceLength(indexOf(rows), request, 200), 200);
+    assert.equal(chooseSequenceLength(indexOf(rows.slice(0, 150)), request, 4096), 128);
   });
 
   it('pads less than 3 % with few documents per sample, for rows of 50 to 2,000 tokens with a long tail', () => {

@@ -63,17 +63,34 @@ export function planPacking(rows: RowIndex, request: PackingRequest): PackingPla
 
 /** Beyond this, the workspace of cuDNN's packed attention costs more than a mask. */
 const maxUsefulLimit = 16;
-/** The share of additional samples that a limit may cost. */
-const maxGrowth = 0.02;
+/** The share of padding that is not worth avoiding. */
+const maxPadding = 0.03;
+/** With fewer, padding costs only seconds, and longer samples would leave too few steps. */
+const minSamples = 100;
+
+/** The shortest of one to four times the request's length that leaves little padding, or else the one with least. */
+export function chooseSequenceLength(rows: RowIndex, request: PackingRequest, maxLength: number): number {
+  let best = { sequenceLength: request.sequenceLength, padding: 1 };
+  for (const factor of [1, 2, 3, 4]) {
+    const sequenceLength = Math.min(maxLength, factor * request.sequenceLength);
+    const { counts, lengths } = piecesOf(rows, { ...request, sequenceLength });
+    const samples = binCount(fillBins(lengths, sequenceLength, Infinity));
+    if (samples < minSamples) break;
+    const padding = 1 - counts.positions / (samples * sequenceLength);
+    if (padding < best.padding) best = { sequenceLength, padding };
+    if (padding <= maxPadding || sequenceLength === maxLength) break;
+  }
+  return best.sequenceLength;
+}
 
 /**
- * The smallest `maxDocuments` that adds little padding, or undefined if the rows are too short for one. The time and
- * memory of packed attention on a GPU grow with it.
+ * The smallest `maxDocuments` that leaves little padding or adds none, or undefined if the rows are too short for one.
+ * The time and memory of packed attention on a GPU grow with it.
  */
 export function chooseMaxDocuments(rows: RowIndex, request: PackingRequest): number | undefined {
-  const { lengths } = piecesOf(rows, request);
+  const { counts, lengths } = piecesOf(rows, request);
   const samplesWith = (limit: number) => binCount(fillBins(lengths, request.sequenceLength, limit));
-  const allowed = Math.max(1, samplesWith(Infinity) * (1 + maxGrowth));
+  const allowed = Math.max(1, samplesWith(Infinity), counts.positions / request.sequenceLength / (1 - maxPadding));
   for (let limit = Math.max(2, Math.ceil(lengths.length / allowed)); limit <= maxUsefulLimit; limit++)
     if (samplesWith(limit) <= allowed) return limit;
   return undefined;

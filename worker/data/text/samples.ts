@@ -7,6 +7,7 @@ import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import {
   chooseMaxDocuments,
+  chooseSequenceLength,
   type PackingPlan,
   type PackingRequest,
   planPacking,
@@ -59,12 +60,16 @@ export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDat
   return { numSamples: sampleEnds.length, getItem };
 }
 
-/** The `maxDocuments` that suits these rows, if any does. */
-export function documentLimit(corpus: Corpus, options: SampleOptions): number | undefined {
-  if (corpus.format === 'preference') return 2;
-  return sharedAcrossThreads(keyOf('limit', corpus, options), () =>
-    chooseMaxDocuments(corpus, requestOf(corpus, options)),
-  );
+export type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
+
+/** The shape that suits these rows in packed samples. Its length is from `options.sequenceLength` to `maxLength`. */
+export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: number): SampleShape {
+  if (corpus.format === 'preference') return { sequenceLength: options.sequenceLength, maxDocuments: 2 };
+  return sharedAcrossThreads(keyOf(`shape up to ${maxLength}`, corpus, options), () => {
+    const request = requestOf(corpus, options);
+    const sequenceLength = chooseSequenceLength(corpus, request, maxLength);
+    return { sequenceLength, maxDocuments: chooseMaxDocuments(corpus, { ...request, sequenceLength }) };
+  });
 }
 
 /** Consecutive parts of all tokens, regardless of where rows end. */
@@ -84,8 +89,9 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
 /**
  * Samples of one text and its class, with the inputs of BERT. As in transformers, a text that is cut keeps the special
  * tokens at its end.
+ * @param classOf the class of each of `corpus.labels`
  */
-export function classifiedSamples(corpus: Corpus, options: SampleOptions): IndexedDataset {
+export function classifiedSamples(corpus: Corpus, options: SampleOptions, classOf: readonly number[]): IndexedDataset {
   const { tokenizer, sequenceLength, padId, includes = () => true } = options;
   const { ends } = corpus;
   const lengthOf = (row: number) => ends[row]! - (ends[row - 1] ?? 0) - 1;
@@ -107,7 +113,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions): Index
     ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
     const mask = new Int32Array(sequenceLength).fill(1, 0, length);
     const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
-    return { x, y: Int32Array.of(tokens[tokens.length - 1]! - labelBit) };
+    return { x, y: Int32Array.of(classOf[tokens[tokens.length - 1]! - labelBit]!) };
   };
   return { numSamples: rows.length, getItem };
 }

@@ -64,7 +64,7 @@ type Build = Extract<ToCompute, { kind: 'build' }>;
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
 
-const loadingIntervalMs = 10_000;
+const loadingIntervalMs = 2000;
 
 class Compute {
   readonly #port: MessagePort;

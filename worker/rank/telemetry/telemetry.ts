@@ -5,6 +5,7 @@ import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   type FinalReport,
+  isOfStartup,
   type Network,
   type Straggler,
   type WorkerReport,
@@ -67,6 +68,7 @@ export class Telemetry {
   #sentBytes: (steps: number) => Promise<Readonly<Record<string, number>>> = async () => ({});
   #tokenizedRows: number | undefined;
   #download: DownloadProgress | undefined;
+  #loading: WorkerReport['loading'];
   #firstStep = 0;
   #run: Run;
   #ready = false;
@@ -136,16 +138,19 @@ export class Telemetry {
       ...this.#compilation.status,
       ...(this.#tokenizedRows !== undefined && { tokenizedRows: this.#tokenizedRows }),
       ...(this.#download && { download: this.#download }),
+      ...(this.#loading && { loading: this.#loading }),
     };
-    return this.#run.rank === 0 &&
-      (report.totalSteps > 0 || (report.compilation ?? report.download ?? report.tokenizedRows) !== undefined)
-      ? report
-      : undefined;
+    return this.#run.rank === 0 && (report.totalSteps > 0 || isOfStartup(report)) ? report : undefined;
   }
 
   tokenizing(rows: number): void {
     if (!this.#ready) this.#tokenizedRows = rows;
     this.#context.log.info(`tokenizing the data: ${rows} rows`);
+  }
+
+  loading(tensors: number, total: number): void {
+    if (!this.#ready) this.#loading = { tensors, total };
+    this.#context.log.info(`read ${tensors} of ${total} initial weights`);
   }
 
   compiling(progress: CompileProgress): void {
@@ -218,6 +223,7 @@ export class Telemetry {
     for (const last of validations.slice(-1)) this.#metrics.validated(last);
     this.#firstStep = step;
     this.#download = undefined;
+    this.#loading = undefined;
     this.#tokenizedRows = undefined;
     this.#ready = true;
     this.#compilation.trainingStarted();
