@@ -7,7 +7,7 @@ import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { type Mps, startMps } from '../../worker/engine/xla/nccl/mps.ts';
 import { formatBytes } from '../../worker/format.ts';
-import { fixture, readSafetensors } from '../../worker/model-files/hugging-face/testing/fine-tune.ts';
+import { fixture, readSafetensors, relativeError } from '../../worker/model-files/hugging-face/testing/fine-tune.ts';
 import { HubServer } from '../../worker/model-files/hugging-face/testing/hub-server.ts';
 import { transformersPython } from '../../worker/model-files/hugging-face/testing/python.ts';
 import { engineEnvOf } from './engine-env.ts';
@@ -131,6 +131,18 @@ describe('a fully sharded language model that trains on four ranks, is killed an
       const distanceTo = (other: Float32Array) => Math.hypot(...data.map((value, at) => value - other[at]!));
       assert.ok(distanceTo(actual[name]!.data) < 0.02 * distanceTo(initial[name]!.data), name);
     }
+  });
+
+  it('ends with the QLoRA adapter of one rank @long', async () => {
+    const job = fineTuning(fixture('llama3'), 64, { max_position_embeddings: 64 });
+    const qlora = { ...job, parameters: { ...job.parameters, quantization: 'nf4', lora: {} } };
+    const { steps } = await killAndResume(qlora);
+    const whole = { worldSize: 1, globalBatchSize: 12, steps, jobUid: 'uid-2', jobName: 'whole', env: xla };
+    await complete(rig, { ...patience, ...qlora, ...whole });
+    const actual = await readSafetensors(`${exported()}/adapter_model.safetensors`);
+    const expected = await readSafetensors(`${exported('whole')}/adapter_model.safetensors`);
+    for (const [name, { data }] of Object.entries(expected))
+      assert.ok(relativeError(actual[name]!.data, data) < 0.02, name);
   });
 
   it('exports SmolLM2-135M with a lower loss in transformers @long', async () => {

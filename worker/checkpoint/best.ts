@@ -17,12 +17,8 @@ import type { WriteOptions } from './write.ts';
 export async function writeBest(content: Content, options: Omit<WriteOptions, 'keep'>): Promise<void> {
   const { storage, attempt, later = new Set<number>() } = options;
   const attemptPath = attemptDirectory(options);
-  try {
-    await throwIfFenced(options, later, storage);
-    await storage.write(joinLocation(attemptPath, bestName), content);
-  } catch (cause) {
-    throw storageError(attemptPath, 'write the best model', cause);
-  }
+  await throwIfFenced(options, later, storage);
+  await storage.write(joinLocation(attemptPath, bestName), content).catch(failureIn(attemptPath));
   for (const other of await listAttempts(options, storage).catch(() => [])) {
     const isEarlier = other < attempt || later.has(other);
     const directory = attemptDirectory({ ...options, attempt: other });
@@ -55,24 +51,47 @@ export async function inspectBestModel(
   return { file, step: layout.ok ? layout.value.step : undefined };
 }
 
-const copyBytes = 8 << 20;
+/** S3 reads this much in concurrent requests. */
+const copyBytes = 32 << 20;
 
-/** Makes another job's best model, or a checkpoint, the best model of this job. Throws StorageError. */
-export async function copyBest(file: string, options: Omit<WriteOptions, 'keep'>): Promise<void> {
+/**
+ * Makes another job's best model, or a checkpoint, the best model of this job. Throws StorageError.
+ * @param onProgress called with the bytes copied so far, unless the model is small
+ */
+export async function copyBest(
+  file: string,
+  options: Omit<WriteOptions, 'keep'>,
+  onProgress?: (progress: { bytes: number; totalBytes: number }) => void,
+): Promise<void> {
   const { storage } = options;
-  const source = await openFile(file, storage);
-  if (!source.ok) return;
-  const [layout, directory] = [await readLayout(source), attemptDirectory(options)];
-  const shards = layout.ok && path.dirname(file) !== directory ? (layout.value.shards ?? []) : [];
-  for (const { name } of shards) {
+  const index = await openFile(file, storage);
+  if (!index.ok) return;
+  const [layout, directory] = [await readLayout(index), attemptDirectory(options)];
+  const shards = new Map<string, ReadableFile>();
+  for (const { name } of layout.ok && path.dirname(file) !== directory ? (layout.value.shards ?? []) : []) {
     const shard = await openFile(joinLocation(file, '..', name), storage);
     if (!shard.ok) return;
-    await storage.write(joinLocation(directory, name), contentOf(shard)).catch((cause: unknown) => {
-      throw storageError(directory, 'write the best model', cause);
-    });
+    shards.set(name, shard);
   }
-  await writeBest(contentOf(source), options);
+  const totalBytes = shards.values().reduce((sum, shard) => sum + shard.bytes, index.bytes);
+  let bytes = 0;
+  const reported = (source: ReadableFile): ReadableFile => ({
+    bytes: source.bytes,
+    read: (offset, target) => {
+      // A retried write reads its file again.
+      bytes = Math.min(totalBytes, bytes + target.length);
+      if (totalBytes > copyBytes) onProgress?.({ bytes, totalBytes });
+      return source.read(offset, target);
+    },
+  });
+  for (const [name, shard] of shards)
+    await storage.write(joinLocation(directory, name), contentOf(reported(shard))).catch(failureIn(directory));
+  await writeBest(contentOf(reported(index)), options);
 }
+
+const failureIn = (directory: string) => (cause: unknown) => {
+  throw storageError(directory, 'write the best model', cause);
+};
 
 /**
  * Makes a best model that {@link copyBest} has taken from another job refer to the frozen weights of this job. Their
@@ -92,9 +111,7 @@ export async function relinkBest(
     if (!layout.ok || layout.value.frozen.every(({ name, sha256 }) => digests.get(name) === sha256)) return;
     const old = await readBytes(source, 0, headBytes(await readBytes(source, 0, prefixBytes)));
     const content = contentOf(source, old.length, withFrozenDigests(old, layout.value, digests));
-    await storage.write(file, content).catch((cause: unknown) => {
-      throw storageError(path.dirname(file), 'write the best model', cause);
-    });
+    await storage.write(file, content).catch(failureIn(path.dirname(file)));
   });
 }
 

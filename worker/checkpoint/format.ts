@@ -3,11 +3,11 @@ import { z } from 'zod';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
-import { type EarlyStoppingState, earlyStopping } from '../validation/early-stopping.ts';
+import { earlyStopping } from '../validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
-import { identitySchema, type JobIdentity, type StoredIdentity } from './identity.ts';
+import { identitySchema, type JobIdentity } from './identity.ts';
 import { replicated } from './shards.ts';
-import { type Counters, counters, countersOf, type TrainingState } from './state.ts';
+import { counters, countersOf, type TrainingState } from './state.ts';
 import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
 
 /*
@@ -42,13 +42,8 @@ export type ShardFile = z.output<typeof shardFile>;
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
   ...counters.shape,
-  /** Source files of the training program that produced the state. */
-  program: z
-    .array(z.strictObject({ file: z.string().max(4096), sha256: digestText }))
-    .max(10_000)
-    .optional(),
-  /** The rest of the job's identity. */
-  identity: identitySchema.omit({ program: true }).optional(),
+  /** Shard files and frozen weights have none. */
+  identity: identitySchema.optional(),
   earlyStopping: earlyStopping.optional(),
   /** Tensors of the training state, in file order. Only the sharded ones have their shape here. */
   state: z.array(z.strictObject({ name, sha256: blockDigests, shape: shape.optional() })).max(100_000),
@@ -67,7 +62,7 @@ const metadataSchema = z.strictObject({
   /** An unreadable history, e.g. from another version, is dropped so that the weights stay usable. */
   history: historySchema.optional().catch(undefined),
 });
-export type Metadata = z.output<typeof metadataSchema>;
+type Metadata = z.output<typeof metadataSchema>;
 
 const tensorSchema = z.strictObject({
   dtype: z.literal('F32'),
@@ -83,15 +78,9 @@ export interface TensorEntry extends TensorSpec {
 }
 
 /** The decoded header of a checkpoint. */
-export interface Layout extends Counters {
-  jobUid: string;
-  identity: StoredIdentity;
-  earlyStopping?: EarlyStoppingState | undefined;
-  model?: Metadata['model'];
-  history?: Metadata['history'];
+export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
   /** Tensors of the training state. */
   tensors: readonly TensorEntry[];
-  shards?: readonly ShardFile[] | undefined;
   frozen: readonly (TensorSpec & { sha256: string })[];
   totalBytes: number;
 }
@@ -132,9 +121,8 @@ export function encodeCheckpoint(
   const info: Metadata = {
     jobUid,
     ...countersOf(state),
-    program: identity?.program ?? [],
-    ...(identity && { identity: identitySchema.omit({ program: true }).parse(identity) }),
-    ...(state.earlyStopping && { earlyStopping: state.earlyStopping }),
+    identity: identity && identitySchema.parse(identity),
+    earlyStopping: state.earlyStopping,
     state: tensors.map(({ name, shape, shard }, at) => ({
       name,
       sha256: digests[at] ?? '',
@@ -237,12 +225,9 @@ function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, head
     end += bytes;
     return { name, shape, sha256, offset: headerEnd + offsets[0] };
   };
-  const tensors = info.state.map(locate);
-  const { state: _, program = [], identity, ...others } = info;
-  const { source, adapterConfig } = info.model?.pretrained ?? {};
-  const aspects: Record<string, string> =
-    adapterConfig && source?.commit ? { adapterBase: `${source.name}@${source.commit}` } : {};
-  return { ...others, identity: { aspects, ...identity, program }, tensors, totalBytes: headerEnd + end };
+  const { state, ...others } = info;
+  const tensors = state.map(locate);
+  return { ...others, tensors, totalBytes: headerEnd + end };
 }
 
 /** sha256 of the length prefix and header, with the digest field zeroed. */

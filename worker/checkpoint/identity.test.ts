@@ -22,10 +22,10 @@ describe('planResume', () => {
     assert.deepEqual([refusal, warnings.map(({ reason }) => reason)], [undefined, ['SettingsChanged']]);
   });
 
-  it('accepts a checkpoint that has no identity, and values that are unknown', () => {
-    const now = job({}, { aspects: { tokenizer: 'a', labels: '' }, parameters: { rate: 'b' } });
+  it('accepts values that are unknown', () => {
+    const now = job({}, { aspects: { tokenizer: 'a', labels: '' } });
     for (const aspects of [{}, { tokenizer: '', labels: 'c' }])
-      assert.deepEqual(planResume({ aspects, program: [] }, now, { step: 5 }, false), { warnings: [], decayShift: 0 });
+      assert.deepEqual(planResume(job({}, { aspects }), now, { step: 5 }, false), { warnings: [], decayShift: 0 });
   });
 
   it('continues a decay from the same rate to the same end, whenever the batch size changes', () => {

@@ -103,9 +103,6 @@ export const identitySchema = z.object({
 });
 export type JobIdentity = z.output<typeof identitySchema>;
 
-/** A checkpoint of Hayate 0.1 has only some of it. */
-export type StoredIdentity = Pick<JobIdentity, 'aspects' | 'program'> & Partial<JobIdentity>;
-
 /** What all ranks must have in common, as parts of their plan. */
 export function sharedParts({ aspects }: JobIdentity): { name: string; digest: string; advice: string }[] {
   return allRules
@@ -132,14 +129,14 @@ export interface Resumption {
 
 /** Decides whether and how the job `now` continues from a state of the job `before`. */
 export function planResume(
-  before: StoredIdentity,
+  before: JobIdentity,
   now: JobIdentity,
   state: Counters,
   acceptsChangedProgram: boolean,
 ): Resumption {
   const { schedule } = before;
   const isSameShard =
-    schedule?.batchSize === now.schedule.batchSize && schedule.globalBatchSize === now.schedule.globalBatchSize;
+    schedule.batchSize === now.schedule.batchSize && schedule.globalBatchSize === now.schedule.globalBatchSize;
   const changes = allRules.flatMap(([aspect, rule]) => {
     const [was, is] = [before.aspects[aspect], now.aspects[aspect]];
     if (!was || !is || was === is || (rule.isPerRank && !isSameShard)) return [];
@@ -187,8 +184,8 @@ export function planResume(
   };
 }
 
-function programChanges(before: StoredIdentity, now: JobIdentity): string[] {
-  if (before.builtin !== undefined && before.builtin !== now.builtin)
+function programChanges(before: JobIdentity, now: JobIdentity): string[] {
+  if (before.builtin !== now.builtin)
     return [`training.program was ${before.builtin || 'a module'} and is ${now.builtin || 'a module'}`];
   const old = new Map(before.program.map(({ file, sha256 }) => [file, sha256]));
   const present = new Set(now.program.map(({ file }) => file));
@@ -202,8 +199,7 @@ function programChanges(before: StoredIdentity, now: JobIdentity): string[] {
 }
 
 /** A parameter can change what no aspect covers, such as the augmentation or a custom loss. */
-export function parameterChanges({ parameters }: StoredIdentity, now: JobIdentity): string[] {
-  if (parameters === undefined) return [];
+export function parameterChanges({ parameters }: JobIdentity, now: JobIdentity): string[] {
   return Object.keys({ ...parameters, ...now.parameters })
     .filter((name) => name !== 'gradientAccumulationSteps' && parameters[name] !== now.parameters[name])
     .map((name) => `training.parameters.${name} has changed`);
@@ -215,13 +211,13 @@ export function parameterChanges({ parameters }: StoredIdentity, now: JobIdentit
  * transformers, since a finished job would otherwise continue at its final rate.
  */
 function continueDecay(
-  before: StoredIdentity,
+  before: JobIdentity,
   now: JobIdentity,
   { updates = 0, decayShift = 0 }: Counters,
 ): { shift: number; changes: string[] } {
   const [was, is] = [before.schedule, now.schedule];
   const isSameRate = before.aspects['learningRate'] === now.aspects['learningRate'];
-  if (was?.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
+  if (was.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
   if (was.totalUpdates === is.totalUpdates) return { shift: decayShift, changes: [] };
   const isSameBatch = was.globalBatchSize === is.globalBatchSize && was.accumulationSteps === is.accumulationSteps;
   if (isSameBatch || updates >= was.totalUpdates) {

@@ -56,13 +56,19 @@ export function placePiece({ first, width, stride, offset, data }: Piece, target
 /**
  * Gives each rank of this copy of the state its part of a piece, or all of it if `target` is replicated.
  * @param own the shard of this rank
+ * @param send required if there are other shards
  */
-export async function distribute(piece: Piece, target: StateTensor, own: Shard, send: SendPiece): Promise<void> {
+export async function distribute(
+  piece: Piece,
+  target: StateTensor,
+  own: Shard,
+  send: SendPiece | undefined,
+): Promise<void> {
   const { count } = own;
   const sending = Array.from({ length: count }, async (_, index) => {
     const held = within(piece, rangeOf({ ...target, shard: target.shard && { index, count } }));
     if (index === own.index) placePiece(held, target);
-    else if (held.data.length > 0) await send(index, held);
+    else if (held.data.length > 0) await send!(index, held);
   });
   await Promise.all(sending);
 }

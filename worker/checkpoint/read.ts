@@ -5,8 +5,6 @@ import { digestShards, digestTensors } from './digest.ts';
 import { modifiedMs, type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';
 import { loadFrozen } from './frozen.ts';
-import type { History } from './history.ts';
-import type { StoredIdentity } from './identity.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import type { SendPiece } from './pieces.ts';
 import { entryDigests } from './shard-files.ts';
@@ -40,8 +38,7 @@ export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
-  newest?: CheckpointFile &
-    Pick<Layout, 'frozen'> & { identity: StoredIdentity; history: History | undefined; mismatch?: string };
+  newest?: CheckpointFile & Pick<Layout, 'frozen' | 'identity' | 'history'> & { mismatch?: string };
   /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
   frozenProblem?: string;
   /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */

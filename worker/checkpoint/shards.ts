@@ -13,7 +13,9 @@ export interface ElementRange {
   end: number;
 }
 
-export function rangeOf({ shape, shard = { index: 0, count: 1 } }: Omit<TensorSpec, 'name'>): ElementRange {
+export const wholeTensor: Shard = { index: 0, count: 1 };
+
+export function rangeOf({ shape, shard = wholeTensor }: Omit<TensorSpec, 'name'>): ElementRange {
   const elements = elementsOf(shape);
   const at = (index: number) => Math.min(elements, index * shardElements(elements, shard.count));
   return { first: at(shard.index), end: at(shard.index + 1) };

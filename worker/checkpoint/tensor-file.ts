@@ -7,7 +7,7 @@ import { digestTensors } from './digest.ts';
 import { openFile, type ReadableFile, readBytes } from './file.ts';
 import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';
 import { distribute, pieceOf, type SendPiece } from './pieces.ts';
-import { type ElementRange, overlap, rangeOf, shardsOverlapping } from './shards.ts';
+import { type ElementRange, overlap, rangeOf, shardsOverlapping, wholeTensor } from './shards.ts';
 import { blockBytes, totalBytes } from './state-buffer.ts';
 
 /** The unit in which a tensor is read and verified. Its range is in elements of the whole tensor. */
@@ -121,7 +121,7 @@ export async function loadTensors(
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
-      const [range, shard] = [rangeOf(target), target.shard ?? { index: 0, count: 1 }];
+      const [range, shard] = [rangeOf(target), target.shard ?? wholeTensor];
       const source = byName.get(target.name);
       if (source?.shape.join() !== target.shape.join()) return `model mismatch in ${target.name}`;
       for (const block of await source.blocks(range)) {
@@ -133,7 +133,7 @@ export async function loadTensors(
           // The holders take turns. Otherwise the first would read all tensors that are smaller than a block.
         } else if (holders[source.position % holders.length] === shard.index) {
           const read = async () => pieceOf(target.name, await readVerified(block, block), block);
-          reads.push(async () => await distribute(await read(), target, shard, send!));
+          reads.push(async () => await distribute(await read(), target, shard, send));
         }
       }
     }

@@ -1,4 +1,4 @@
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Worker } from 'node:worker_threads';
@@ -21,8 +21,8 @@ export async function dryRun(
 ): Promise<DryRunResult> {
   const cwd = process.cwd();
   // Like a worker, the program runs in an empty working directory.
-  const directory = mkdtempSync(join(tmpdir(), 'hayate-dry-run-'));
-  process.chdir(directory);
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'hayate-dry-run-'));
+  process.chdir(directory.path);
   const thread = new Worker(new URL('./dry-run-thread.ts', import.meta.url), {
     workerData: request,
     env,
@@ -44,7 +44,6 @@ export async function dryRun(
   } finally {
     await thread.terminate();
     process.chdir(cwd);
-    rmSync(directory, { recursive: true, force: true });
   }
 }
 

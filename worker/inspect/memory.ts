@@ -8,27 +8,7 @@ import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
-import type { Prediction } from './prediction.ts';
 import { predictTradeOff } from './trade-off.ts';
-
-type MemoryPrediction = Pick<
-  Prediction,
-  | 'parameters'
-  | 'frozenParameters'
-  | 'layers'
-  | 'peakBytes'
-  | 'baseBytes'
-  | 'peakAt'
-  | 'hostBytes'
-  | 'readAheadBytes'
-  | 'allocatedBytes'
-  | 'reusedBytes'
-  | 'sharding'
-  | 'choices'
-  | 'optimizerCosts'
-  | 'stockPeakBytes'
-  | 'tradeOff'
->;
 
 export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
@@ -40,7 +20,7 @@ export async function predictMemory(
   request: Parameters<typeof planTraining>[0],
   target: PlanTarget,
   check?: (planned: Planned) => Promise<void>,
-): Promise<MemoryPrediction> {
+) {
   const planner = await Planner.trace(request, target);
   const planned = await planTraining(request, target, planner);
   const { graph, plan, optimizerCosts } = planned;

@@ -17,6 +17,16 @@ const tensors = fc.array(
 describe('the ranks that share initial weights', () => {
   before(() => tf.setBackend('cpu'));
 
+  it('never divide a unit of a source, such as a block of a checkpoint', () => {
+    const ranges = () => [0, 30, 60, 90].map((first) => ({ first, end: first + 30 }));
+    const source = { name: 'kernel', shape: [120], data: new Float32Array(120), ranges };
+    const reads = [0, 1, 2].map((index) => planReads([source], { index, count: 3 }, 10));
+    assert.deepEqual(
+      reads.map((own) => own.map(({ first, end }) => [first, end])),
+      [[[0, 60]], [[60, 90]], [[90, 120]]],
+    );
+  });
+
   it('read each stored value once, about equally many each, and end with their shards', async () => {
     const counts = fc.integer({ min: 1, max: 9 });
     const property = fc.asyncProperty(tensors, counts, fc.integer({ min: 1, max: 50 }), async (specs, count, most) => {

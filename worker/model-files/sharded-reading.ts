@@ -30,7 +30,11 @@ export function planReads(sources: readonly SourceTensor[], shard: Shard, maxEle
 function rangesOf({ shape, transposed, ranges }: SourceTensor, maxElements: number): readonly ElementRange[] {
   const elements = elementsOf(shape);
   if (elements === 0) return [];
-  if (transposed === undefined && ranges !== undefined) return ranges();
+  if (transposed === undefined && ranges !== undefined) {
+    // A checkpoint fetches the blocks of one read concurrently.
+    const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
+    return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group.at(-1)!.end }));
+  }
   const row = transposed === undefined ? 1 : elements / transposed.outputs;
   const length = row * Math.max(1, Math.floor(maxElements / row));
   return Array.from({ length: Math.ceil(elements / length) }, (_, at) => ({

@@ -9,6 +9,7 @@ import { planAllReduce } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary, IdentifiedBuild } from '../compile/summary.ts';
 import { totalSteps } from '../data/epochs.ts';
+import type { DownloadProgress } from '../model-files/hugging-face/hub/repository.ts';
 import type { Backend } from './backend.ts';
 import { broadcastState, replicaDigest } from './broadcast.ts';
 import type { GradientAllReduce } from './compute/messages.ts';
@@ -54,6 +55,7 @@ export async function rendezvous(
     backend,
     compute,
     openStorage,
+    onDownload,
     retained,
     build: { identity: identified, layout },
   }: {
@@ -62,6 +64,8 @@ export async function rendezvous(
     compute: ComputeLink;
     /** Called once the ranks are known to have the same number of shards. */
     openStorage: (buffer: TrainingState) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
+    /** Restarts the startup timeout. */
+    onDownload: (progress: DownloadProgress) => void;
     retained: Retained;
     build: IdentifiedBuild;
   },
@@ -113,7 +117,7 @@ export async function rendezvous(
   saver?.setIdentity(identityAt(local));
   saver?.setModel(built.model, { tensors: local.frozen ?? [], stored: restored.storedFrozen });
   if (config.rank === 0 && local.step < steps(local)) await saver?.checkFreeSpace(local);
-  if (otherJob !== undefined && local.earlyStopping !== undefined) await saver?.inheritBest(otherJob);
+  if (otherJob !== undefined && local.earlyStopping !== undefined) await saver?.inheritBest(otherJob, onDownload);
   if (savesNow) saver?.save(local, history && { ...history, warnings });
   const start = await member.ready({
     plan: [

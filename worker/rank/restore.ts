@@ -3,7 +3,7 @@ import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
-import { type JobIdentity, parameterChanges, planResume, type StoredIdentity } from '../checkpoint/identity.ts';
+import { type JobIdentity, parameterChanges, planResume } from '../checkpoint/identity.ts';
 import { earlierJob, isNamedBy, missingJobMessage } from '../checkpoint/jobs.ts';
 import { locateJobs } from '../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../checkpoint/read.ts';
@@ -33,7 +33,7 @@ export interface Restored {
   /** Set if the state comes from another job, whose checkpoint may be deleted before this job has written its own. */
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Of the attempt that produced `state`. */
-  identity?: StoredIdentity | undefined;
+  identity?: JobIdentity | undefined;
   /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
   storedFrozen?: readonly string[] | undefined;
   /** The history stored in the checkpoint. */
@@ -83,20 +83,16 @@ export async function restore(context: Context, requirements: Requirements, iden
  */
 export function checkResumable(
   { config }: Context,
-  stored: Counters & { identity: StoredIdentity; path?: string; mismatch?: string },
+  stored: Counters & { identity?: JobIdentity | undefined; path?: string; mismatch?: string },
   identity: JobIdentity,
   job = config.job.name,
 ): void {
-  const refused = planResume(
-    stored.identity,
-    identity,
-    stored,
-    config.checkpoint.acceptChangedProgram === true,
-  ).refusal;
+  const before = stored.identity ?? identity;
+  const refused = planResume(before, identity, stored, config.checkpoint.acceptChangedProgram === true).refusal;
   // The checkpoint's own comparison names the first weight that differs.
   if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
     const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
-    const problem = [mismatch, ...parameterChanges(stored.identity, identity)].join('; ');
+    const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
     throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job);
   }
   if (refused !== undefined) throw refusal(refused, job);

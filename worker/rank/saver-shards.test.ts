@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { globSync, mkdtempSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { globSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename } from 'node:path';
 import * as fc from 'fast-check';
@@ -246,6 +246,16 @@ describe('checkpoints of a sharded state', function () {
       for (const { name, data } of await Promise.all(tensors.map(materialize)))
         assertValues(name, 1, [data], { kernel: 20, bias: 3, stem: 10 }[name]!);
     }
+  });
+
+  it('report the progress of copying a large best model, which restarts the startup timeout', async () => {
+    const layout = { tensors: [{ name: 'kernel', shape: [blockBytes + 1] }] };
+    await (await openSavers(buffers(layout, 2))).save(1, 'saveBest');
+    const totalBytes = files('best.*').reduce((sum, file) => sum + statSync(file).size, 0);
+    const { saver } = await openSavers(buffers(layout, 2), { jobUid: 'next' });
+    const reports: unknown[] = [];
+    await saver.inheritBest({ directory, jobUid: 'job' }, (progress) => reports.push(progress));
+    assert.deepEqual([reports.length, reports.at(-1)], [3, { bytes: totalBytes, totalBytes }]);
   });
 
   it('lose nothing that was committed and leave no files, whichever storage operation is the last', async () => {

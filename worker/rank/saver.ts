@@ -111,11 +111,14 @@ export class Saver {
   }
 
   /** Copies the best model of the job that this one resumes from, unless it has its own. Throws StorageError. */
-  async inheritBest(job: { directory: string; jobUid: string }): Promise<void> {
+  async inheritBest(
+    job: { directory: string; jobUid: string },
+    onProgress?: Parameters<typeof copyBest>[2],
+  ): Promise<void> {
     const { storage } = this.#options;
     this.#hasInheritedBest = true;
     const file = (await findBestModel(this.#options, storage)) ? undefined : await findBestModel(job, storage);
-    if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later });
+    if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later }, onProgress);
   }
 
   /** For a job that does not continue an earlier one of its name. */

@@ -10,6 +10,7 @@ import type { Announcement, Stop } from '../membership/generated/control.ts';
 import type { Member } from '../membership/member.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { reuseMessage } from '../memory/measured-reuse.ts';
+import type { DownloadProgress } from '../model-files/hugging-face/hub/repository.ts';
 import { type Backend, openBackend } from './backend.ts';
 import type { Report } from './compute-link.ts';
 import { type Context, times } from './context.ts';
@@ -163,8 +164,9 @@ class Attempt {
       if (shardCount(buffer) !== undefined) await this.#openShards(group, buffer);
       return { saver: this.#saver, shards: this.#shards };
     };
+    const onDownload = (progress: DownloadProgress) => this.#onReport({ kind: 'downloading', progress });
     return await this.#failure.race(
-      rendezvous(this.#context, { group, backend, compute, openStorage, retained, build: built }),
+      rendezvous(this.#context, { group, backend, compute, openStorage, onDownload, retained, build: built }),
     );
   }
 

@@ -1,3 +1,4 @@
+import { wholeTensor } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors } from '../checkpoint/state-buffer.ts';
 import { tensorNames } from '../compile/initial-state.ts';
@@ -48,7 +49,7 @@ export class Weights {
     state: TrainingState,
     steps: number,
   ) {
-    this.shard = allTensors(state).find(({ shard }) => shard)?.shard ?? { index: 0, count: 1 };
+    this.shard = allTensors(state).find(({ shard }) => shard)?.shard ?? wholeTensor;
     this.#frozen = new Map(state.frozen?.map((tensor) => [tensor.name, tensor]));
     const given = new Map(state.tensors.map((tensor) => [tensor.name, tensor]));
     this.#engine = engine;

@@ -1,5 +1,5 @@
 import { distribute } from '../../checkpoint/pieces.ts';
-import { sharded } from '../../checkpoint/shards.ts';
+import { sharded, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { AllReduceError } from '../../communication/all-reduce-error.ts';
@@ -11,7 +11,7 @@ import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts
 import { matchPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { planReads, readPiece } from '../../model-files/sharded-reading.ts';
-import { readTensor, type SourceTensor } from '../../model-files/source-tensor.ts';
+import type { SourceTensor } from '../../model-files/source-tensor.ts';
 
 export interface InitializeRequest {
   /** The state buffer. */
@@ -53,7 +53,7 @@ export async function initialize(
   );
   try {
     const onProgress = (done: number) => onRead?.(Math.round(done * fit.sources.size), fit.sources.size);
-    await (receivers ? readShare(fit.sources, state, receivers, onProgress) : readAll(fit.sources, state, onProgress));
+    await readShare([...fit.sources.values()], state, receivers, onProgress);
   } catch (cause) {
     throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
@@ -61,30 +61,20 @@ export async function initialize(
   return { kind: 'initialized', match: { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) } };
 }
 
-type Sources = ReadonlyMap<string, SourceTensor>;
-
-async function readAll(sources: Sources, state: TrainingState, onProgress: (fraction: number) => void): Promise<void> {
-  const targets = allTensors(state).filter(({ name }) => sources.has(name));
-  for (const [at, { name, data }] of targets.entries()) {
-    await readTensor(sources.get(name)!, data);
-    onProgress((at + 1) / targets.length);
-  }
-}
-
+/** Without `receivers`, this rank reads everything. */
 async function readShare(
-  sources: Sources,
+  sources: readonly SourceTensor[],
   state: TrainingState,
-  receivers: PieceReceivers,
+  receivers: PieceReceivers | undefined,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
-  const { PieceSender } = await import('../../membership/pieces.ts');
-  using sender = new PieceSender(receivers);
+  using sender = receivers && new (await import('../../membership/pieces.ts')).PieceSender(receivers);
   const targets = new Map(allTensors(state).map((tensor) => [tensor.name, tensor]));
-  const shard = sharded(allTensors(state))[0]!.shard!;
-  const reads = planReads([...sources.values()], shard);
+  const shard = (receivers && sharded(allTensors(state))[0]?.shard) ?? wholeTensor;
+  const reads = planReads(sources, shard);
   for (const [at, read] of reads.entries()) {
-    await distribute(await readPiece(read), targets.get(read.source.name)!, shard, sender.send);
+    await distribute(await readPiece(read), targets.get(read.source.name)!, shard, sender?.send);
     onProgress((at + 1) / reads.length);
   }
 }
