@@ -9,7 +9,7 @@ import { chooseEngine } from './engine/choose-engine.ts';
 import { isInstalled } from './engine/install/xla/paths.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
-import { sourceFiles } from './program/source-files.ts';
+import { sourceFiles } from './program/program-files.ts';
 import { Attempts } from './rank/attempts.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { defineTraining } from '../program/define.ts';
-import { positionEmbedding, tiedOutputHead } from '../program/layers.ts';
+import { applyLayers, positionEmbedding, tiedOutputHead } from '../program/layers.ts';
 import { fileTokens, syntheticTokens } from './tokens.ts';
-import { type Node, transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
+import { transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 
 /**
  * GPT-2 (Radford et al., 2019) without dropout: 124,475,904 parameters by default. Its 50,257 tokens are padded to a
@@ -23,9 +23,9 @@ export default defineTraining({
       outputDim: sizes.hiddenSize,
       embeddingsInitializer: tf.initializers.randomNormal({ stddev: 0.02 }),
     });
-    const embedded = positionEmbedding({ name: 'positions' }).apply(embedding.apply(inputs)) as Node;
+    const embedded = applyLayers(inputs, embedding, positionEmbedding({ name: 'positions' }));
     const hidden = transformer(tf, embedded, { ...sizes, causal: true, activation: 'gelu_new', epsilon: 1e-5 });
-    return tf.model({ inputs, outputs: tiedOutputHead({ embedding }).apply(hidden) as Node });
+    return tf.model({ inputs, outputs: applyLayers(hidden, tiedOutputHead({ embedding })) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: transformerOptimizer,

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { Tf } from '../engine/tf.ts';
 import type { OptimizerOptions } from '../program/define.ts';
-import { multiHeadAttention } from '../program/layers.ts';
+import { applyLayers, multiHeadAttention } from '../program/layers.ts';
 
 export type Node = ReturnType<Tf['input']>;
 
@@ -28,7 +28,7 @@ export function transformer(tf: Tf, input: Node, architecture: Architecture): No
   const kernelInitializer = tf.initializers.randomNormal({ stddev: 0.02 });
   // Keeps the variance of the residual stream independent of the depth.
   const outputInitializer = tf.initializers.randomNormal({ stddev: 0.02 / Math.sqrt(2 * layers) });
-  const norm = (name: string, x: Node) => tf.layers.layerNormalization({ name, epsilon }).apply(x) as Node;
+  const norm = (name: string) => tf.layers.layerNormalization({ name, epsilon });
   let x = input;
   for (let layer = 0; layer < layers; layer++) {
     const at = `blocks.${layer}`;
@@ -41,10 +41,10 @@ export function transformer(tf: Tf, input: Node, architecture: Architecture): No
     });
     const up = tf.layers.dense({ name: `${at}.up`, units: 4 * hiddenSize, activation, kernelInitializer });
     const down = tf.layers.dense({ name: `${at}.down`, units: hiddenSize, kernelInitializer: outputInitializer });
-    x = tf.layers.add().apply([x, attention.apply(norm(`${at}.norm1`, x)) as Node]) as Node;
-    x = tf.layers.add().apply([x, down.apply(up.apply(norm(`${at}.norm2`, x))) as Node]) as Node;
+    x = applyLayers([x, applyLayers(x, norm(`${at}.norm1`), attention)], tf.layers.add());
+    x = applyLayers([x, applyLayers(x, norm(`${at}.norm2`), up, down)], tf.layers.add());
   }
-  return norm('norm', x);
+  return applyLayers(x, norm('norm'));
 }
 
 export function transformerOptimizer({ learningRate }: { learningRate: number }): OptimizerOptions {

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 import { defineTraining } from '../program/define.ts';
-import { classToken, classTokenPooling, positionEmbedding } from '../program/layers.ts';
+import { applyLayers, classToken, classTokenPooling, positionEmbedding } from '../program/layers.ts';
 import { imageParameters, syntheticImages } from './synthetic.ts';
-import { type Node, transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
+import { transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 
 /** ViT-B/16 (Dosovitskiy et al., 2020): 86,567,656 parameters for 224 × 224 images and 1000 classes. */
 export default defineTraining({
@@ -15,15 +15,16 @@ export default defineTraining({
     }),
   model: (tf, { imageSize, patchSize, classes, ...sizes }) => {
     const inputs = tf.input({ shape: [imageSize, imageSize, 3] });
-    const embedded = [
+    const embedded = applyLayers(
+      inputs,
       tf.layers.conv2d({ name: 'patches', filters: sizes.hiddenSize, kernelSize: patchSize, strides: patchSize }),
       tf.layers.reshape({ targetShape: [(imageSize / patchSize) ** 2, sizes.hiddenSize] }),
       classToken({ name: 'class' }),
       positionEmbedding({ name: 'positions' }),
-    ].reduce((x, layer) => layer.apply(x) as Node, inputs);
+    );
     const hidden = transformer(tf, embedded, { ...sizes, causal: false, activation: 'gelu', epsilon: 1e-6 });
     const head = tf.layers.dense({ name: 'head', units: classes });
-    return tf.model({ inputs, outputs: head.apply(classTokenPooling().apply(hidden)) as Node });
+    return tf.model({ inputs, outputs: applyLayers(hidden, classTokenPooling(), head) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: transformerOptimizer,

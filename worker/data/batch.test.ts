@@ -14,27 +14,26 @@ describe('batchesOf', () => {
   };
   const batches: Batch[] = [1, 2].map((x) => ({ x: Float32Array.of(x), y: Int32Array.of(x) }));
 
-  it('accepts an array, an iterator, a promise and an async generator', async () => {
+  it('accepts an array, an iterator and an async generator', async () => {
     const makers = [
       () => batches,
       () => batches.values(),
-      () => Promise.resolve(batches),
       async function* dataset() {
         yield* await Promise.resolve(batches);
       },
     ];
-    for (const make of makers) assert.deepEqual(await allOf(batchesOf('data', make)), batches);
+    for (const make of makers) assert.deepEqual(await allOf(batchesOf('data', make())), batches);
   });
 
   it('rejects a result that is not iterable', async () => {
     for (const dataset of [batches[0], undefined, 7]) {
-      const wrong = batchesOf('data', () => dataset as never);
+      const wrong = batchesOf('data', dataset as never);
       await assert.rejects(allOf(wrong), /^ProgramError: data must return an iterable of batches/);
     }
   });
 
   it('explains how to return samples that lack numSamples or are plain arrays or tensors', async () => {
-    const counted = batchesOf('data', () => ({ x: [1], y: [2] }) as never);
+    const counted = batchesOf('data', { x: [1], y: [2] } as never);
     await assert.rejects(
       allOf(counted),
       /not \{ x, y \}; if this is the entire dataset, return \{ numSamples, x, y \}/,
@@ -51,14 +50,14 @@ describe('batchesOf', () => {
 
   it('rejects a yielded value that is not a batch', async () => {
     for (const batch of [undefined, null, 7, {}, { y: Int32Array.of(1) }]) {
-      const wrong = batchesOf('validation.data', () => [batch as never]);
+      const wrong = batchesOf('validation.data', [batch as never]);
       await assert.rejects(allOf(wrong), /^ProgramError: validation\.data must yield \{ x, y \}, not /);
     }
   });
 
   it('rejects unknown keys, such as a misspelled sampleWeight', async () => {
     const batch = { x: Float32Array.of(1), sample_weight: Float32Array.of(1) };
-    const dataset = batchesOf('data', () => [batch]);
+    const dataset = batchesOf('data', [batch]);
     await assert.rejects(allOf(dataset), /a batch of data has sample_weight; it can have x, y, sampleWeight/);
     const ofRead = batchesOfSamples({ numSamples: 1, getItem: () => batch }, shard);
     await assert.rejects(allOf(ofRead), /the result of getItem has sample_weight/);
@@ -69,8 +68,9 @@ describe('batchesOf', () => {
     );
   });
 
-  it('names the callback whose promise was rejected', async () => {
-    const broken = batchesOf('validation.data', () => Promise.reject(new Error('no such file')));
+  it('names the function whose iterator threw', async () => {
+    const next = () => Promise.reject(new Error('no such file'));
+    const broken = batchesOf('validation.data', { [Symbol.asyncIterator]: () => ({ next }) });
     await assert.rejects(allOf(broken), /validation\.data of the training program threw Error: no such file/);
   });
 });

@@ -1,18 +1,19 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
 import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
 import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
-import type { Batch, IterableDataset } from '../program/define.ts';
+import type { Batch, IterableDataset, TfDataset } from '../program/define.ts';
 import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { asProgramError, ProgramError, textOf } from '../program/program-error.ts';
-import { rejectUnknownKeys } from './samples.ts';
+import { isTfDataset, tfDataBatches } from './elements.ts';
+import { type DataPart, rejectUnknownKeys } from './samples.ts';
 
 /** Iterates over a program's batches. Errors thrown by the program are wrapped in a {@link ProgramError}. */
 export async function* batchesOf(
-  part: 'data' | 'validation.data',
-  make: () => IterableDataset | Promise<IterableDataset>,
+  part: DataPart,
+  dataset: IterableDataset | TfDataset,
 ): AsyncGenerator<Batch, void, undefined> {
   try {
-    const dataset = await make();
+    if (isTfDataset(dataset)) return yield* tfDataBatches(dataset);
     if (!isIterable(dataset)) throw notBatches(part, dataset);
     for await (const batch of dataset) {
       if (!isBatch(batch))

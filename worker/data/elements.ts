@@ -11,7 +11,7 @@ export function isTfDataset(dataset: Dataset): dataset is TfDataset {
 /**
  * Yields each element of a dataset once, as a batch of any size. Throws {@link ProgramError} for non-numeric elements.
  */
-export async function* elementsOf(dataset: TfDataset): AsyncGenerator<Batch, void, undefined> {
+export async function* tfDataBatches(dataset: TfDataset): AsyncGenerator<Batch, void, undefined> {
   const iterator = await dataset.iterator();
   for (;;) {
     const next = await iterator.next();

@@ -2,10 +2,8 @@ import { generator } from '../engine/random.ts';
 import type { Batch, Dataset, IndexedDataset, IterableDataset, TfDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
-import { elementsOf, isTfDataset } from './elements.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
-import { SampleError } from './sample-error.ts';
-import { gather, isMapStyle } from './samples.ts';
+import { gather, isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
@@ -81,7 +79,7 @@ async function read(dataset: Dataset): Promise<SampleDigests> {
 }
 
 async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch | undefined> {
-  const batches = isTfDataset(dataset) ? elementsOf(dataset) : batchesOf('data', () => dataset);
+  const batches = batchesOf('data', dataset);
   const { value } = await batches.next();
   await batches.return();
   return value ?? undefined;
@@ -114,13 +112,5 @@ async function leadingInputs(dataset: Dataset): Promise<number[]> {
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {
   // Random access to shards reads a whole block per sample.
   const length = dataset instanceof ShardedDataset ? Math.min(dataset.numSamples, probedSamples) : dataset.numSamples;
-  const load = async (index: number) => {
-    try {
-      return await dataset.getItem(index, generator(0, index));
-    } catch (error) {
-      if (error instanceof SampleError) return undefined;
-      throw error;
-    }
-  };
-  return await Promise.all(spread(length, probedSamples).map(load));
+  return await Promise.all(spread(length, probedSamples).map((index) => peekSample(dataset, index)));
 }

@@ -1,15 +1,10 @@
-import { generator } from '../engine/random.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, Dataset } from '../program/define.ts';
 import { asProgramError } from '../program/program-error.ts';
 import { batchesOf, type FeedSpec } from './batch.ts';
-import { elementsOf, isTfDataset } from './elements.ts';
 import { originalIndices } from './random-split.ts';
 import { perSample } from './rows.ts';
-import { SampleError } from './sample-error.ts';
-import { isMapStyle } from './samples.ts';
-
-type Part = 'data' | 'validation.data';
+import { type DataPart, isMapStyle, peekSample } from './samples.ts';
 
 /** A dataset may be remote or endless, so only its beginning is read. Arrays in memory are always read in full. */
 const maxReadMs = 2000;
@@ -19,7 +14,7 @@ const maxReadMs = 2000;
  * @param clock in milliseconds
  */
 export async function findNonFinite(
-  part: Part,
+  part: DataPart,
   dataset: Dataset,
   specs: readonly FeedSpec[],
   clock: () => number,
@@ -49,17 +44,8 @@ export async function findNonFinite(
   return undefined;
 }
 
-/** Yields undefined for a corrupt sample, which training reports. */
-async function* inOrder(part: Part, dataset: Dataset): AsyncGenerator<Batch | undefined> {
-  if (isTfDataset(dataset)) return yield* elementsOf(dataset);
-  if (!isMapStyle(dataset)) return yield* batchesOf(part, () => dataset);
+async function* inOrder(part: DataPart, dataset: Dataset): AsyncGenerator<Batch | undefined> {
+  if (!isMapStyle(dataset)) return yield* batchesOf(part, dataset);
   if (!('getItem' in dataset)) return yield dataset;
-  for (let index = 0; index < dataset.numSamples; index++) {
-    try {
-      yield await dataset.getItem(index, generator(0, index));
-    } catch (error) {
-      if (!(error instanceof SampleError)) throw error;
-      yield undefined;
-    }
-  }
+  for (let index = 0; index < dataset.numSamples; index++) yield await peekSample(dataset, index);
 }

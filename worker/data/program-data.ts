@@ -7,7 +7,7 @@ import type {
   Dataset,
   DatasetInfo,
   IndexedDataset,
-  IterableDataset,
+  TfDataset,
   TrainingProgram,
 } from '../program/define.ts';
 import { asProgramError, ProgramError } from '../program/program-error.ts';
@@ -15,7 +15,7 @@ import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
 import { checkMetadata, checkSameEncoding, infoOf } from './dataset-info.ts';
-import { elementsOf, isTfDataset } from './elements.ts';
+import { isTfDataset } from './elements.ts';
 import { beginAlike, type DataFingerprint, digestBatches, probe, unknownSamples } from './fingerprint.ts';
 import { LoaderPool, type PoolOptions } from './loader/pool.ts';
 import { prefetchBatches } from './loader/prefetch.ts';
@@ -109,11 +109,9 @@ export class ProgramData implements DataSource {
     const { value: data, isRandom: isCallRandom } = await withScope(scope, () => callData(program, context));
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
-      const elements = elementsOf(data);
+      const elements = batchesOf('data', data);
       // Ranks compare this element. Training reads it again.
-      const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () =>
-        elements.next().catch(rethrown('data')),
-      );
+      const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () => elements.next());
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
       return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, example);
@@ -283,8 +281,7 @@ export class ProgramData implements DataSource {
         }
         return;
       }
-      const batches = isTfDataset(data) ? elementsOf(data) : batchesOf(part, () => data);
-      yield* batchesOfRows(rowsOf(batches, specs, 'validation batch'), specs, shard);
+      yield* batchesOfRows(rowsOf(batchesOf(part, data), specs, 'validation batch'), specs, shard);
     } catch (error) {
       throw asProgramError(part, error);
     }
@@ -310,12 +307,12 @@ export class ProgramData implements DataSource {
     specs: readonly FeedSpec[],
     shard: DataShard & StepRange,
   ): AsyncGenerator<PreparedBatch, void, undefined> {
-    const dataset = this.#dataset as Parameters<typeof elementsOf>[0];
+    const dataset = this.#dataset as TfDataset;
     const { example } = this;
     const bytes = specs.reduce((sum, each) => sum + 4 * perSample(each), 0);
     const bufferSize = Math.min(maxShuffled, Math.floor(maxShuffledBytes / bytes));
     const rowsOfEpoch = (epoch: number) => {
-      const rows = rowsOf(elementsOf(dataset), specs, 'element');
+      const rows = rowsOf(batchesOf('data', dataset), specs, 'element');
       return isOneSample(example, specs) ? shuffled(rows, bufferSize, generator(shard.seed, epoch)) : rows;
     };
     try {
@@ -344,16 +341,10 @@ async function callData(program: TrainingProgram, context: Context) {
 }
 
 function toBatches(data: Dataset, context: Context): BatchGenerator {
-  return batchesOf('data', () => (isMapStyle(data) ? batchesOfSamples(data, context) : (data as IterableDataset)));
+  return batchesOf('data', isMapStyle(data) ? batchesOfSamples(data, context) : data);
 }
 
 async function* resumed(first: Batch, rest: BatchGenerator): BatchGenerator {
   yield first;
   yield* rest;
 }
-
-const rethrown =
-  (part: string) =>
-  (error: unknown): never => {
-    throw asProgramError(part, error);
-  };

@@ -8,6 +8,8 @@ import { ProgramError, textOf } from '../program/program-error.ts';
 import { SampleError, type SkipBudget } from './sample-error.ts';
 import { dataScope } from './scope.ts';
 
+export type DataPart = 'data' | 'validation.data';
+
 /** Whether a program's `data` returned a map-style dataset rather than a stream of batches. */
 export function isMapStyle(dataset: Dataset): dataset is ArrayDataset | IndexedDataset {
   const streamKeys = [Symbol.iterator, Symbol.asyncIterator, 'iterator'];
@@ -137,6 +139,16 @@ export async function loadSample(
   );
 }
 
+/** Reads a sample outside of training. Undefined if it is corrupt, which training reports. */
+export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
+  try {
+    return await data.getItem(index, generator(0, index));
+  } catch (error) {
+    if (error instanceof SampleError) return undefined;
+    throw error;
+  }
+}
+
 export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {
   return mapBatch(data, (all) => {
     const size = all.length / data.numSamples;
@@ -168,10 +180,8 @@ function emptyLike(array: BatchData, length: number): BatchData {
   return array instanceof Int32Array ? new Int32Array(length) : new Float32Array(length);
 }
 
-type DatasetSource = 'data' | 'validation.data';
-
 /** Throws {@link ProgramError} if the samples are plain arrays or tensors instead of typed arrays. */
-function checkTypedArrays(source: DatasetSource, { x, y, sampleWeight }: ArrayDataset): void {
+function checkTypedArrays(source: DataPart, { x, y, sampleWeight }: ArrayDataset): void {
   const isArray = (part: unknown) =>
     ArrayBuffer.isView(part) ||
     (typeof part === 'object' && part !== null && Object.values(part).every((each) => ArrayBuffer.isView(each)));
@@ -191,7 +201,7 @@ function checkTypedArrays(source: DatasetSource, { x, y, sampleWeight }: ArrayDa
 }
 
 /** Throws {@link ProgramError} if `numSamples` is invalid, or if the arrays of an in-memory dataset do not match it. */
-export function checkMapStyle(source: DatasetSource, data: ArrayDataset | IndexedDataset): void {
+export function checkMapStyle(source: DataPart, data: ArrayDataset | IndexedDataset): void {
   const { numSamples } = data;
   const problems: string[] = [];
   if (!('getItem' in data)) {

@@ -7,7 +7,6 @@ import { programFiles } from './program-files.ts';
 const hayateDirectories = ['..', '../../deploy', '../../operator'].map((folder) =>
   fileURLToPath(new URL(folder, import.meta.url)),
 );
-const builtin = fileURLToPath(new URL('builtin/', import.meta.url));
 
 /**
  * Appends the location of `error` in the user's program to `message`, as `file:line` or `file:line:column`.
@@ -46,8 +45,7 @@ function stackLocation({ stack = '' }: Error): string | undefined {
 }
 
 function isProgramFile(file: string): boolean {
-  if (file.includes('/node_modules/')) return false;
-  return file.startsWith(builtin) || !hayateDirectories.some((folder) => file.startsWith(folder));
+  return !file.includes('/node_modules/') && !hayateDirectories.some((folder) => file.startsWith(folder));
 }
 
 /** Node reports the missing module and its importer, but not the line. */

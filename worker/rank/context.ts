@@ -1,7 +1,7 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Logger } from 'pino';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
-import type { SourceFile } from '../program/source-files.ts';
+import type { SourceFile } from '../program/program-files.ts';
 import type { Environment } from './environment.ts';
 import type { Fabric } from './fabric/fabric.ts';
 

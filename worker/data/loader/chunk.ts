@@ -3,11 +3,9 @@ import { type FeedSpec, feedsOf } from '../batch.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, specsForBatchSize } from '../rows.ts';
 import type { SkippedSample } from '../sample-error.ts';
-import { loadSample } from '../samples.ts';
+import { type DataPart, loadSample } from '../samples.ts';
 import type { RawSample } from '../shards/block-reader.ts';
 import { ShardedDataset } from '../shards/sharded-dataset.ts';
-
-export type DataPart = 'data' | 'validation.data';
 
 /** The loader's unit of work: consecutive samples of one batch. Its result is the same on every thread. */
 export interface Chunk {

@@ -2,8 +2,23 @@ import type { EventLoopUtilization } from 'node:perf_hooks';
 import { Worker } from 'node:worker_threads';
 import { textOf } from '../../program/program-error.ts';
 import type { OpenRequest } from '../messages.ts';
-import type { DataPart } from './chunk.ts';
-import type { LoaderRequest, LoaderResponse } from './messages.ts';
+import type { PreparedBatch } from '../queue.ts';
+import type { SkippedSample } from '../sample-error.ts';
+import type { DataPart } from '../samples.ts';
+import type { DataScope } from '../scope.ts';
+import type { Chunk } from './chunk.ts';
+
+/** Data thread → loader thread. A part is opened before its first chunk. */
+export type LoaderRequest =
+  | ({ kind: 'open'; part: DataPart; numSamples: number } & Pick<DataScope, 'shared' | 'classes'>)
+  | { kind: 'load'; chunk: Chunk };
+
+export interface LoaderResponse {
+  /** Absent for `open` and after an error. */
+  batch?: PreparedBatch;
+  skipped?: readonly SkippedSample[];
+  error?: string;
+}
 
 /** The data thread's handle of one loader thread, which ends with it. */
 export class LoaderThread {

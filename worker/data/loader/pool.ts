@@ -4,10 +4,10 @@ import type { IndexedDataset } from '../../program/define.ts';
 import { textOf } from '../../program/program-error.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { PreparedBatch } from '../queue.ts';
+import type { DataPart } from '../samples.ts';
 import type { DataScope } from '../scope.ts';
-import { type Chunk, type DataPart, loadChunk } from './chunk.ts';
-import { LoaderThread } from './loader-thread.ts';
-import type { LoaderResponse } from './messages.ts';
+import { type Chunk, loadChunk } from './chunk.ts';
+import { type LoaderResponse, LoaderThread } from './loader-thread.ts';
 import { type LoaderLimits, threadsToAdd } from './sizing.ts';
 
 export interface PoolOptions {

@@ -8,9 +8,10 @@ import { withMathRandom } from '../../program/seeded-random.ts';
 import { withTf } from '../../program/with-tf.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { SkippedSample } from '../sample-error.ts';
+import type { DataPart } from '../samples.ts';
 import { createScope, withScope } from '../scope.ts';
-import { type DataPart, loadChunk } from './chunk.ts';
-import type { LoaderRequest, LoaderResponse } from './messages.ts';
+import { loadChunk } from './chunk.ts';
+import type { LoaderRequest, LoaderResponse } from './loader-thread.ts';
 
 const port = parentPort as MessagePort;
 const { program: source, directory, rawParameters, context } = workerData as OpenRequest;

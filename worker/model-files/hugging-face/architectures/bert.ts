@@ -1,8 +1,17 @@
 import { z } from 'zod';
 import { applyLayers, classTokenPooling } from '../../../program/layers.ts';
-import { defineArchitecture, only, probability, size } from './architecture.ts';
-import { encoderConfig } from './encoder-config.ts';
-import { type Layer, type Modules, type Node } from './modules.ts';
+import { defineArchitecture, depth, only, positive, probability, size, width } from './architecture.ts';
+import { activation, type Layer, type Modules, type Node } from './modules.ts';
+
+/** The settings of BERT's encoder, with the defaults of BERT-base. ViT uses the same. */
+export const encoderConfig = {
+  hidden_size: width.default(768),
+  intermediate_size: size.max(2 ** 17).default(3072),
+  num_hidden_layers: depth.default(12),
+  num_attention_heads: width.default(12),
+  hidden_act: activation.default('gelu'),
+  layer_norm_eps: positive.default(1e-12),
+};
 
 const schema = z.object({
   vocab_size: size.default(30_522),

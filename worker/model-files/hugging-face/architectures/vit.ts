@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { applyLayers, classTokenPooling } from '../../../program/layers.ts';
 import { defineArchitecture, only, probability, size } from './architecture.ts';
-import { encoderConfig } from './encoder-config.ts';
+import { encoderConfig } from './bert.ts';
 
 const savedNames = {
   'vit.layers': 'vit.encoder.layer',

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { sourceFiles } from './source-files.ts';
+import { sourceFiles } from './program-files.ts';
 
 describe('source files of a training program', () => {
   let root: string;
