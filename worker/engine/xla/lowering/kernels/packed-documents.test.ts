@@ -58,7 +58,7 @@ describe('PackedDocuments @native', () => {
       bySample,
       [[0, 1], [2], [3, 4, 5]].flatMap((sample) => [...ofHead(0, sample), ...ofHead(1, sample)]),
     );
-    for (const index of bySample!) assert.equal(byDocument![index], index);
+    for (const index of bySample) assert.equal(byDocument![index], index);
   });
 
   it('notices more documents than it has room for', () => {

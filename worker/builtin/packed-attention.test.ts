@@ -1,0 +1,42 @@
+import assert from 'node:assert/strict';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { peakBytes } from '../compile/budget/peak.ts';
+import { planTraining } from '../compile/build.ts';
+import { estimatedTarget } from '../compile/plan-target.ts';
+import { computationOf } from '../engine/compiler.ts';
+import { lowerComputation } from '../engine/xla/lowering/lower.ts';
+import { fixture } from '../model-files/hugging-face/testing/fine-tune.ts';
+import { parseParameters } from '../program/parameters.ts';
+import program from './causal-lm.ts';
+
+describe('causal-lm, planned for a Hopper GPU', () => {
+  let folder: string;
+  before(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-offsets-'))));
+  after(() => rmSync(folder, { recursive: true }));
+
+  /** Plans for samples of 32 tokens, and returns the peak and cuDNN's calls. */
+  async function plan(rowLength: number) {
+    const data = join(folder, `${rowLength}.txt`);
+    writeFileSync(data, `${'a'.repeat(rowLength)}\n`.repeat(200));
+    const parameters = parseParameters(program, { model: fixture('llama3'), data, sequenceLength: 32, prompts: [] });
+    const request = { program, parameters, batchSize: 1, seed: 0, recycling: true, singleRank: true };
+    const planned = await planTraining(request, estimatedTarget({ device: 'gpu', precision: 'bfloat16' }));
+    const hopper = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 } as const;
+    const texts = planned.graph.nodes.map((node) => lowerComputation(computationOf(node), hopper).text);
+    const calls = texts.join().matchAll(/__cudnn\$fmha(\w+).*max_seg_per_batch\\":(\d+)/g);
+    return { bytes: peakBytes(planned), calls: [...calls].map(([, name, documents]) => `${name} ${documents}`) };
+  }
+
+  it("gives cuDNN's offsets as many documents as the data needs, and plans for their workspace", async () => {
+    const [two, eight] = [await plan(16), await plan(4)];
+    assert.deepEqual(new Set(two.calls), new Set(['Softmax 2', 'SoftmaxBackward 2']));
+    assert.deepEqual(new Set(eight.calls), new Set(['Softmax 8', 'SoftmaxBackward 8']));
+    assert.ok(eight.bytes > two.bytes);
+  });
+
+  it('uses a mask for rows that are too short for offsets', async () => {
+    assert.deepEqual(new Set((await plan(1)).calls), new Set(['ScaleBiasSoftmax 1', 'ScaleBiasSoftmaxBackward 1']));
+  });
+});
