@@ -8,8 +8,8 @@ import { estimatedTarget } from '../compile/plan-target.ts';
 import { computationOf } from '../engine/compiler.ts';
 import { lowerComputation } from '../engine/xla/lowering/lower.ts';
 import { fixture } from '../model-files/hugging-face/testing/fine-tune.ts';
+import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
-import program from './causal-lm.ts';
 
 describe('causal-lm, planned for a Hopper GPU', () => {
   let folder: string;
@@ -20,6 +20,7 @@ describe('causal-lm, planned for a Hopper GPU', () => {
   async function plan(rowLength: number) {
     const data = join(folder, `${rowLength}.txt`);
     writeFileSync(data, `${'a'.repeat(rowLength)}\n`.repeat(200));
+    const program = await loadBuiltin('causal-lm');
     const parameters = parseParameters(program, { model: fixture('llama3'), data, sequenceLength: 32, prompts: [] });
     const request = { program, parameters, batchSize: 1, seed: 0, recycling: true, singleRank: true };
     const planned = await planTraining(request, estimatedTarget({ device: 'gpu', precision: 'bfloat16' }));
