@@ -20,6 +20,11 @@ describe('distributionOf', () => {
     }
   });
 
+  it('says so if a single value does not determine the distribution', () => {
+    const sample = tf.randomNormal([1], 0, 0.3, 'float32', 0.5).dataSync() as Float32Array;
+    assert.throws(() => distributionOf(sample, 0.5), /only one or two values/);
+  });
+
   it('accepts parameters with many digits, such as the standard deviation of gaussianDropout', () => {
     for (const stddev of [Math.sqrt(0.6 / 0.4), Math.SQRT2, 1 / 3]) {
       const found = distributionOf(tf.randomNormal([1000], 1, stddev, 'float32', 0.5).dataSync() as Float32Array, 0.5);

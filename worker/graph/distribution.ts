@@ -14,6 +14,10 @@ export function distributionOf(sample: Float32Array, seed: number): RandomInput[
   const isNormal = normal !== undefined && (uniform === undefined || digits(normal) < digits(uniform));
   if (isNormal) return { kind: 'normal', mean: normal.offset, stddev: normal.factor };
   if (uniform !== undefined) return { kind: 'uniform', min: uniform.offset, max: uniform.offset + uniform.factor };
+  if (sample.length <= 2) {
+    const problem = 'the model samples a tensor of only one or two values, whose distribution cannot be inferred';
+    throw new GraphError('unsupported', `${problem}; use a larger batch, or scale the result of tf.randomNormal(shape)`);
+  }
   throw new GraphError(
     'unsupported',
     'the model samples from a distribution other than uniform and normal; use tf.randomUniform or tf.randomNormal without a seed',
