@@ -25,7 +25,7 @@ const pure = [
   /^operator\/kube\/(kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,
-  /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|transfers|updates|diagnostics|nf4|generated\/nf4|uniform|window)\.ts$/,
+  /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|updates|diagnostics|nf4|generated\/nf4|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
