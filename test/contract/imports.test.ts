@@ -22,7 +22,7 @@ const pure = [
   /^operator\/trainingjob\/status\/(end-attempt|goodput|straggler|status|warnings)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|yielding))\.ts$/,
   /^operator\/trainingjob\/(plan|batches|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
-  /^operator\/kube\/(kueue|merge-diff|object)\.ts$/,
+  /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|updates|diagnostics|nf4|generated\/nf4|random|window)\.ts$/,
