@@ -113,7 +113,7 @@ function measureReduction(worldSize: number, seconds: () => number): number {
 }
 
 /** Returns the lower median if the count is even. */
-function median(values: readonly number[]): number {
+export function median(values: readonly number[]): number {
   const middle = values.toSorted((a, b) => a - b)[(values.length - 1) >> 1];
   if (middle === undefined) throw new RangeError('median of an empty list');
   return middle;

@@ -7,7 +7,6 @@ import { AllReduceError, peerLostError, timeoutError } from './all-reduce-error.
 import { layOutArena } from './arena.ts';
 import type { CalibrateData } from './calibrate-thread.ts';
 import type { CommThreadData } from './comm-thread.ts';
-import { type Fence, fenceHash } from './fence.ts';
 import { sharedMemory } from './reduce/kernel.ts';
 import { planRoutes } from './schedule/routes.ts';
 import type { SenderThreadData } from './sender-thread.ts';
@@ -16,6 +15,7 @@ import { StallDetector } from './stall-detector.ts';
 import { timesMemory } from './transfer-times.ts';
 import { chooseTransport, type Transport, type TransportSetting } from './transport/choose.ts';
 import { hasLargeBuffer } from './transport/connection.ts';
+import { type Fence, fenceHash } from './transport/hello.ts';
 import type { Link, LinkMessage } from './transport/link.ts';
 import { Mesh } from './transport/mesh.ts';
 import { Ring } from './transport/ring.ts';

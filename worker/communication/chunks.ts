@@ -1,10 +1,9 @@
-import { corruptFrameError } from './all-reduce-error.ts';
+import { corruptFrameError, peerLostError } from './all-reduce-error.ts';
 import { headerBytes, type ThreadSlots } from './arena.ts';
 import type { Content } from './collective/step.ts';
 import type { Kernel } from './reduce/kernel.ts';
-import { fromRecord, type SharedState } from './shared-state.ts';
+import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 import { ConnectionClosedError, type Stream } from './transport/stream.ts';
-import { waitFor } from './waiting.ts';
 
 /** Identifies the payload of a message. Both ends know it in advance. */
 export interface ChunkId {
@@ -71,11 +70,7 @@ export class ChunkTransport {
   /** Receives a message into `address`. Throws an AllReduceError that blames `from` if the message is unexpected. */
   receive(from: number, name: ChunkId, address: number, bytes: number): void {
     this.#transfer('read', from, name.bucket, 1, address, bytes);
-    this.#encodeHeader(2, name, address, bytes);
-    const [, actual, expected] = this.#headers as [Int32Array, Int32Array, Int32Array];
-    for (let word = 0; word < words; word++)
-      if (actual[word] !== expected[word])
-        throw corruptFrameError(from, describeMismatch(actual, expected, name.bucket));
+    this.#verifyHeader(from, name, address, bytes);
   }
 
   /**
@@ -84,12 +79,17 @@ export class ChunkTransport {
    */
   receiveTurn(plan: number, waiting: number): { bucket: number; slices: number } {
     this.#transfer('read', 0, waiting, 1, 0, 0);
-    const [, actual, expected] = this.#headers as [Int32Array, Int32Array, Int32Array];
-    const [bucket, slices] = [actual[3]!, actual[4]!];
-    this.#encodeHeader(2, { plan, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
-    for (let word = 0; word < words; word++)
-      if (actual[word] !== expected[word]) throw corruptFrameError(0, describeMismatch(actual, expected, bucket));
+    const [bucket, slices] = [this.#headers[1]![3]!, this.#headers[1]![4]!];
+    this.#verifyHeader(0, { plan, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
     return { bucket, slices };
+  }
+
+  #verifyHeader(from: number, name: ChunkId, address: number, bytes: number): void {
+    this.#encodeHeader(2, name, address, bytes);
+    const [, actual, expected] = this.#headers as [Int32Array, Int32Array, Int32Array];
+    for (let word = 0; word < words; word++)
+      if (actual[word] !== expected[word])
+        throw corruptFrameError(from, describeMismatch(actual, expected, name.bucket));
   }
 
   #encodeHeader(
@@ -130,4 +130,31 @@ function describeMismatch(actual: Int32Array, expected: Int32Array, bucket: numb
   if (actual.subarray(0, 6).every((word, i) => word === expected[i]))
     return 'checksum mismatch, the data was corrupted in transit';
   return `unexpected chunk in bucket ${bucket}`;
+}
+
+/** Time for the main thread to determine why a connection broke. */
+const rootCauseTimeoutMs = 5000;
+
+/** Identifies a blocked thread and the peer and bucket that it waits for. */
+export interface Waiting {
+  state: SharedState;
+  /** Thread index in `state`. */
+  thread: number;
+  rank: number;
+  bucket: number;
+}
+
+/**
+ * Runs a blocking call and publishes the wait to the main thread's watchdog. If the connection breaks, throws the root
+ * cause.
+ */
+export function waitFor({ state, thread, rank, bucket }: Waiting, operation: () => void): void {
+  state.block(thread, rank, bucket);
+  try {
+    operation();
+  } catch (error) {
+    if (!(error instanceof ConnectionClosedError)) throw error;
+    throw fromRecord(state.suspect(rank, toRecord(peerLostError(rank, error.message)), rootCauseTimeoutMs));
+  }
+  state.unblock(thread);
 }

@@ -6,10 +6,10 @@ import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
 import { credentials } from '../../test/security/credentials.ts';
 import type { AllReduceError } from './all-reduce-error.ts';
 import { startChannels } from './channels.ts';
-import { fenceHash } from './fence.ts';
 import { planAllReduce } from './schedule/plan.ts';
 import { chooseTransport } from './transport/choose.ts';
 import { openStream } from './transport/connection.ts';
+import { fenceHash } from './transport/hello.ts';
 import { Mesh } from './transport/mesh.ts';
 
 const constants = { alphaSeconds: 1e-5, betaSecondsPerByte: 1e-9, gammaSecondsPerByte: 1e-10, overheadSeconds: 1e-5 };

@@ -2,11 +2,11 @@
 import { workerData } from 'node:worker_threads';
 import type { SharedAllReduce } from './all-reduce.ts';
 import { AllReduceError } from './all-reduce-error.ts';
+import { waitFor } from './chunks.ts';
 import { SharedState, toRecord } from './shared-state.ts';
 import { openStream } from './transport/connection.ts';
 import { writeQueued } from './transport/queued-stream.ts';
 import { Ring } from './transport/ring.ts';
-import { waitFor } from './waiting.ts';
 
 export interface SenderThreadData {
   /** Has the same connections as the comm thread. */

@@ -8,6 +8,9 @@ export type Collective = (typeof collectives)[number] | 'nccl';
 
 export type Phase = 'reduce-scatter' | 'all-gather';
 
+/** In elements. Aligns parts, chunks and shards to 64 bytes, for vectorized loads. */
+export const alignment = 16;
+
 /** A range of a variable's gradient within a bucket, in elements. */
 export interface BucketPart {
   variable: number;

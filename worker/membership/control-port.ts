@@ -2,9 +2,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { listenWithTls } from '../communication/auth/mutual-tls.ts';
+import type { Address } from '../communication/transport/connector.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { channelOptions } from './channel.ts';
-import type { Address } from './hosts.ts';
 
 /** A worker's gRPC server. It outlives attempts, which add and remove their services. */
 export interface ControlPort {

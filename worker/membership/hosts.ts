@@ -2,11 +2,7 @@ import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
-
-export interface Address {
-  host: string;
-  port: number;
-}
+import { type Address, formatAddress } from '../communication/transport/connector.ts';
 
 /** Parses `host:port` or `[v6]:port`. Throws on an invalid address. */
 export function parseAddress(text: string): Address {
@@ -17,11 +13,6 @@ export function parseAddress(text: string): Address {
     throw new Error(`peers: "${text}" is not host:port`);
   }
   return { host, port };
-}
-
-/** Formats `host:port`, with brackets for IPv6. */
-export function formatAddress({ host, port }: Address): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 /**

@@ -2,11 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import type { CoordinatorMessage } from './channel.ts';
-import { type DialResult, dial, type Link, type OpenLink } from './dial.ts';
+import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
   Done,
-  Hello,
   PeerInfo,
   Ready,
   Start,
@@ -34,19 +33,12 @@ export class MembershipError extends Error {
   }
 }
 
-export interface MemberOptions {
-  hello: Hello;
-  reach: (signal: AbortSignal) => Promise<OpenLink>;
+export interface MemberOptions extends DialOptions {
   /** Address of rank 0, for error messages. */
   rank0: string;
   startupMs: number;
-  olderAttemptMs: number;
-  retryMs: number;
-  warnAfterMs: number;
-  onSlow: (lastError: string) => void;
   heartbeatMs: number;
   heartbeatTimeoutMs: number;
-  clock: () => number;
   /** Called with the global mean loss of a recent step. The final loss arrives before {@link Member.done} returns. */
   onLoss: (loss: number) => void;
   onStop: (stop: Stop) => void;

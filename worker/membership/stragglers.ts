@@ -1,4 +1,5 @@
 import type { Straggler } from '@hayate/crds/worker-config.ts';
+import { median } from '../communication/calibrate.ts';
 import type { StepTotals } from './generated/control.ts';
 
 /** A window ends once every rank has trained for this long and for this many steps. */
@@ -49,6 +50,7 @@ export class StragglerDetector {
 
 function slowest(window: readonly StepTotals[], minShare: number): Straggler | undefined {
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
+  // The lower median lets the slower of two ranks stand out.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
   // Data comes first: with a masked loss, peers wait for a slow loader's counts, which looks like compute time.
   const parts = [
@@ -70,11 +72,6 @@ function difference(to: StepTotals, from: StepTotals): StepTotals {
     dataSeconds: to.dataSeconds - from.dataSeconds,
     exposedSeconds: to.exposedSeconds - from.exposedSeconds,
   };
-}
-
-/** The lower median, so that the slower of two ranks stands out. */
-function median(values: readonly number[]): number {
-  return values.toSorted((a, b) => a - b)[(values.length - 1) >> 1] as number;
 }
 
 const isSame = (a?: Straggler, b?: Straggler) => a?.rank === b?.rank && a?.cause === b?.cause;

@@ -3,7 +3,6 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import type { Network } from '@hayate/crds/worker-config.ts';
 import { peerLostError } from '../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../communication/channels.ts';
-import { type SentBytes, sentBytes } from '../communication/collective/sent-bytes.ts';
 import { type AllReduceInputs, sizes } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary, DeviceHandshake } from '../compile/summary.ts';
@@ -33,8 +32,6 @@ export interface Backend {
   open: (plan: AllReducePlan, constants: LinkConstants) => Promise<GradientAllReduce>;
   /** Overwrites the tensors with rank 0's. All ranks must call it concurrently. Unset if gRPC has to carry them. */
   broadcast?: ComputeLink['broadcast'];
-  /** Bytes sent by this rank in the first `steps` steps of the attempt. */
-  sentBytes: (steps: number) => Promise<SentBytes>;
   /** Wakes the threads that wait for a peer, after the group has lost `rank`. */
   abort: (rank: number) => void;
   close: () => Promise<void>;
@@ -72,7 +69,6 @@ async function openChannels(
     transport: config.communication.transport,
   });
   channels.onFailure(onFailure);
-  let opened: AllReducePlan | undefined;
   return {
     peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ...channels.endpoint },
     sizes: sizes.cpu,
@@ -81,17 +77,13 @@ async function openChannels(
         ranks.map((peer) => ({ host: peer.host ?? '', port: peer.port, channels: peer.channels })),
       );
       const { name, reason } = channels.transport;
-      onNetwork({ name: name === 'tcp' ? 'TCP' : 'gRPC' });
-      const choices = [...built.choices, `all-reduce uses ${name === 'tcp' ? 'TCP' : 'gRPC'}: ${reason}`];
+      onNetwork({ name });
+      const choices = [...built.choices, `all-reduce uses ${name}: ${reason}`];
       // Channels send float32, also for gradients that the engine has rounded to bfloat16.
       const buckets = built.buckets.map((bucket) => ({ ...bucket, elementBytes: undefined }));
       return { constants: await channels.calibrate(), built: { ...built, buckets, choices } };
     },
-    open: async (plan) => {
-      opened = plan;
-      return { kind: 'host', shared: await channels.open(plan) };
-    },
-    sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
+    open: async (plan) => ({ kind: 'host', shared: await channels.open(plan) }),
     abort: (rank) => channels.abort(peerLostError(rank, 'the group has declared it lost')),
     close: () => channels.close(),
   };
@@ -106,7 +98,6 @@ function openNccl(
     const message = "NCCL's collectives choose their own algorithm; omit communication.algorithm or set it to Auto";
     throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
   }
-  let opened: AllReducePlan | undefined;
   return {
     peerInfo: { ...device, port: 0, channels: 0 },
     sizes: device.usesCollectives ? sizes.gpu : sizes.sendReceive,
@@ -126,12 +117,8 @@ function openNccl(
       }
       return { constants, built };
     },
-    open: async (plan, constants) => {
-      opened = plan;
-      return { kind: 'device', plan, constants };
-    },
+    open: async (plan, constants) => ({ kind: 'device', plan, constants }),
     ...(device.usesCollectives && { broadcast: (tensors) => compute.broadcast(tensors) }),
-    sentBytes: async (steps) => sentBytes(opened, config.rank, steps),
     abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},
   };

@@ -9,7 +9,7 @@ import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { SnapshotBuffer } from '../step/memory-snapshots.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
-import { type Initialized, type InitializeRequest } from './compute/initialize.ts';
+import type { Initialized, InitializeRequest } from './compute/initialize.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './compute/messages.ts';
 import { packMessage, unpackMessage } from './compute/pack.ts';
 import { serveStore } from './compute/store-proxy.ts';
@@ -17,11 +17,10 @@ import { WorkerError } from './termination.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
+type Response = Extract<FromCompute, { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'finished' }>;
+
 /** Events that the compute thread emits during compilation and training. */
-export type Report = Exclude<
-  FromCompute,
-  { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'finished' | 'failed' | 'storeRequest' }
->;
+export type Report = Exclude<FromCompute, Response | { kind: 'failed' | 'storeRequest' }>;
 
 export interface ComputeHandlers {
   /** If omitted, the thread compiles every executable. */
@@ -39,13 +38,10 @@ export interface ComputeHandlers {
 export class ComputeLink {
   readonly #thread: Worker;
   readonly #handlers: ComputeHandlers;
-  readonly #built = Promise.withResolvers<IdentifiedBuild>();
-  readonly #broadcastDone = Promise.withResolvers<void>();
-  readonly #connected = Promise.withResolvers<Connected>();
-  readonly #finished = Promise.withResolvers<Finished>();
+  /** The callers that wait for a response, by its kind. */
+  readonly #awaited = new Map<string, (response: never) => void>();
   /** See AllReduceWatchdog. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
-  #initialized = Promise.withResolvers<Initialized>();
   #over = false;
   #training = false;
   #stopAfter: number | undefined;
@@ -62,8 +58,7 @@ export class ComputeLink {
   }
 
   build(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Promise<IdentifiedBuild> {
-    this.#post({ kind: 'build', config, engine, settings });
-    return this.#built.promise;
+    return this.#request({ kind: 'build', config, engine, settings }, 'built');
   }
 
   /**
@@ -71,21 +66,17 @@ export class ComputeLink {
    * @param timeoutMs timeout for connecting and for every later collective
    */
   connect(uniqueId: Uint8Array, timeoutMs: number): Promise<Connected> {
-    this.#post({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } });
-    return this.#connected.promise;
+    return this.#request({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } }, 'connected');
   }
 
   /** Fills the state buffer with the state of step 0. Calls must not overlap. */
   initialize(request: InitializeRequest): Promise<Initialized> {
-    this.#initialized = Promise.withResolvers();
-    this.#post({ kind: 'initialize', ...request });
-    return this.#initialized.promise;
+    return this.#request({ kind: 'initialize', ...request }, 'initialized');
   }
 
   /** Overwrites the tensors with rank 0's, through the GPUs. All ranks must call it concurrently, at most once. */
-  broadcast(tensors: TrainingState['tensors']): Promise<void> {
-    this.#post({ kind: 'broadcast', state: { step: 0, tensors } });
-    return this.#broadcastDone.promise;
+  async broadcast(tensors: TrainingState['tensors']): Promise<void> {
+    await this.#request({ kind: 'broadcast', state: { step: 0, tensors } }, 'broadcastDone');
   }
 
   /** Enables in-memory snapshots. Call before {@link train}. */
@@ -95,11 +86,11 @@ export class ComputeLink {
 
   /** Trains from the state buffer, which snapshots overwrite. Resolves when training has finished or stopped. */
   train(state: TrainingState, allReduce: GradientAllReduce): Promise<Finished> {
-    this.#post({ kind: 'start', state, allReduce });
+    const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     void this.#release();
     this.#training = true;
     if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
-    return this.#finished.promise;
+    return finished;
   }
 
   /** Stops training after `afterStep` steps. May be called before training starts. */
@@ -133,16 +124,18 @@ export class ComputeLink {
     this.#thread.postMessage(packMessage(message));
   }
 
+  #request<Kind extends Response['kind']>(message: ToCompute, kind: Kind): Promise<Extract<Response, { kind: Kind }>> {
+    this.#post(message);
+    return new Promise((resolve) => this.#awaited.set(kind, resolve));
+  }
+
   #onMessage(message: FromCompute): void {
-    if (message.kind === 'storeRequest') {
-      void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
-    } else if (message.kind === 'built') this.#built.resolve(message);
-    else if (message.kind === 'connected') this.#connected.resolve(message);
-    else if (message.kind === 'broadcastDone') this.#broadcastDone.resolve();
-    else if (message.kind === 'initialized') this.#initialized.resolve(message);
-    else if (message.kind === 'finished') this.#finished.resolve(message);
-    else if (message.kind === 'failed') this.#fail(new WorkerError(message));
-    else this.#handlers.onReport(message);
+    const resolve = this.#awaited.get(message.kind);
+    if (resolve !== undefined) return resolve(message as never);
+    if (message.kind === 'failed') return this.#fail(new WorkerError(message));
+    if (message.kind === 'storeRequest')
+      return void serveStore(this.#handlers.store, message).then((response) => this.#post(response));
+    this.#handlers.onReport(message as Report);
     if (message.kind === 'snapshot' || message.kind === 'best') void this.#release();
   }
 

@@ -1,31 +1,21 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { mergeConstants } from '../communication/calibrate.ts';
+import { type Address, formatAddress } from '../communication/transport/connector.ts';
 import { Coordinator, type CoordinatorOptions } from '../membership/coordinator.ts';
 import { grpcLink, localLink, type OpenLink } from '../membership/dial.ts';
-import type { Stop, ValidationDecision } from '../membership/generated/control.ts';
-import { type Address, formatAddress, localAddressFor, parseAddress, resolver } from '../membership/hosts.ts';
-import { Member } from '../membership/member.ts';
+import { localAddressFor, parseAddress, resolver } from '../membership/hosts.ts';
+import { Member, type MemberOptions } from '../membership/member.ts';
 import { heartbeatIntervalMs, protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
 import { announce } from './recovery/announce.ts';
 import type { Retained } from './retained.ts';
 
-export interface GroupHandlers {
-  /** Called with the global mean loss of a recent step. */
-  onLoss: (loss: number) => void;
-  /** Returns a step that no rank can pass before a stop message reaches it. */
-  stopStep: () => number;
-  onStop: (stop: Stop) => void;
-  /** Called on rank 0 only. See CoordinatorOptions. */
-  decide: CoordinatorOptions['decide'];
-  onConfusionMatrix?: CoordinatorOptions['onConfusionMatrix'];
-  pinRevision?: CoordinatorOptions['pinRevision'];
-  onStraggler: CoordinatorOptions['onStraggler'];
-  onWarning: CoordinatorOptions['onWarning'];
-  onValidationDecision: (decision: ValidationDecision) => void;
-  onEnd: (error: unknown) => void;
-}
+/** Those of the coordinator are called on rank 0 only. */
+export type GroupHandlers = CoordinatorHandlers &
+  Pick<MemberOptions, 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
+
+type CoordinatorHandlers = Omit<CoordinatorOptions, 'group' | 'heartbeatMs' | 'helloMs' | 'clock'>;
 
 /** This rank's handle to the process group. Only rank 0 has a coordinator. */
 export interface Group {
@@ -63,12 +53,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
           heartbeatMs,
           helloMs: times.helloMs,
           clock,
-          stopStep: handlers.stopStep,
-          decide: handlers.decide,
-          onConfusionMatrix: handlers.onConfusionMatrix,
-          onStraggler: handlers.onStraggler,
-          pinRevision: handlers.pinRevision,
-          onWarning: handlers.onWarning,
+          ...handlers,
         });
   const resolve = resolver(environment.hostsFile);
   let rank0: Address | undefined;
@@ -92,10 +77,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
         `rank 0 at ${config.peers[0]} has not responded yet: ${lastError}. If all pods of the job are running, check that cluster DNS works and that no NetworkPolicy blocks traffic between them`,
       ),
     clock,
-    onLoss: handlers.onLoss,
-    onStop: handlers.onStop,
-    onValidationDecision: handlers.onValidationDecision,
-    onEnd: handlers.onEnd,
+    ...handlers,
   });
   const closed = new AbortController();
   void announceAttempt(context, retained, coordinator, closed.signal);

@@ -159,7 +159,6 @@ class Attempt {
     });
     this.#backend = backend;
     open.defer(backend.close);
-    telemetry.countBytes(backend.sentBytes);
     const openStorage = async (buffer: TrainingState) => {
       if (shardCount(buffer) !== undefined) await this.#openShards(group, buffer);
       return { saver: this.#saver, shards: this.#shards };

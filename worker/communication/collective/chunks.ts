@@ -1,8 +1,6 @@
+import { alignment } from '../types.ts';
 import type { Group } from './groups.ts';
 import type { Chunk, Step } from './step.ts';
-
-/** In elements. Aligns chunks to 64 bytes. */
-const alignment = 16;
 
 /** Splits [start, end) into chunks of at most `size` elements. */
 export function chunks(start: number, end: number, size: number): Chunk[] {

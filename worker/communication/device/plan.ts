@@ -1,4 +1,4 @@
-import type { AllReducePlan, Bucket } from '../types.ts';
+import { type AllReducePlan, alignment, type Bucket } from '../types.ts';
 import { type DeviceShape, type DeviceStep, deviceSteps } from './steps.ts';
 
 /**
@@ -18,9 +18,6 @@ export interface DevicePlan {
 
 /** Maximum fraction of bytes on the urgent stream. With more, urgent buckets would delay each other. */
 const urgentShare = 1 / 8;
-
-/** In elements. Aligns each rank's shard to 64 bytes. */
-const alignment = 16;
 
 /** Plans one rank's all-reduce. All ranks must pass the same arguments, except for `rank`. */
 export function planDeviceAllReduce(

@@ -1,7 +1,7 @@
 import { chunks } from '../collective/chunks.ts';
 import { programOf } from '../collective/program.ts';
 import type { Step } from '../collective/step.ts';
-import type { Collective, Phase, Ranks } from '../types.ts';
+import { alignment, type Collective, type Phase, type Ranks } from '../types.ts';
 
 /** A message between two GPUs. Offsets and lengths are in elements. */
 export interface Message {
@@ -33,9 +33,6 @@ export interface DeviceShape extends Ranks {
   receiveElements: number;
   rank: number;
 }
-
-/** In elements. Aligns regions to 64 bytes for vectorized loads. */
-const alignment = 16;
 
 /**
  * One GPU's steps for an in-place all-reduce of a bucket. Uses the same programs as CPUs, batched into as few transfers

@@ -1,4 +1,4 @@
-import type { Bucket, BucketPart } from '../types.ts';
+import { alignment, type Bucket, type BucketPart } from '../types.ts';
 
 /** A trainable variable with `elements` float32 values. Layers are numbered by first use in the forward pass. */
 export interface TrainedVariable {
@@ -6,9 +6,6 @@ export interface TrainedVariable {
   layer: number;
   elements: number;
 }
-
-/** In elements. Aligns parts to 64 bytes. */
-const alignment = 16;
 
 /**
  * Size of the first bucket, which is ready last and blocks the next step. Below this size, per-message overhead

@@ -1,4 +1,4 @@
-import type { Bucket } from '../types.ts';
+import { alignment, type Bucket } from '../types.ts';
 
 /*
  * Buckets of a sharded step (ADR 35).
@@ -7,9 +7,6 @@ import type { Bucket } from '../types.ts';
  * too, and its parts are ranges of columns. Rank r owns row r mod `shards`. So each rank owns an equal share of every
  * tensor, and all ranks run the same code.
  */
-
-/** In elements. Aligns float32 shards to 64 bytes. */
-const alignment = 16;
 
 /** The roles of the buckets of a sharded step. */
 export interface Sharding {

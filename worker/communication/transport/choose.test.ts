@@ -9,7 +9,7 @@ describe('chooseTransport on macOS', () => {
   it('defaults to gRPC', async () => {
     const { name, connector } = await chooseTransport('Auto', credentials, onMacOs);
     connector.close();
-    assert.equal(name, 'grpc');
+    assert.equal(name, 'gRPC');
   });
 
   it('rejects TCP and names the setting', async () => {

@@ -9,7 +9,7 @@ import { TcpConnector } from './tcp.ts';
 export type TransportSetting = 'Auto' | 'TCP' | 'GRPC';
 
 export interface Transport {
-  name: 'tcp' | 'grpc';
+  name: 'TCP' | 'gRPC';
   /** Human-readable explanation. */
   reason: string;
   connector: Connector;
@@ -25,13 +25,13 @@ export async function chooseTransport(
   isBlocking = canBlock,
 ): Promise<Transport> {
   if (setting === 'GRPC')
-    return { name: 'grpc', reason: 'communication.transport is GRPC', connector: new GrpcConnector(credentials) };
+    return { name: 'gRPC', reason: 'communication.transport is GRPC', connector: new GrpcConnector(credentials) };
   if (await isBlocking()) {
     const reason = setting === 'TCP' ? 'communication.transport is TCP' : 'the fastest transport between CPUs';
-    return { name: 'tcp', reason, connector: new TcpConnector() };
+    return { name: 'TCP', reason, connector: new TcpConnector() };
   }
   const why = `sockets of Node ${process.version} on ${process.platform} do not support blocking I/O`;
   if (setting === 'TCP')
     throw new AllReduceError('transportMissing', `${why}; set communication.transport to Auto or GRPC`);
-  return { name: 'grpc', reason: why, connector: new GrpcConnector(credentials) };
+  return { name: 'gRPC', reason: why, connector: new GrpcConnector(credentials) };
 }

@@ -1,7 +1,6 @@
-import { reset } from './blocking-socket.ts';
+import { reset, SocketStream } from './blocking-socket.ts';
 import { Ring } from './ring.ts';
 import { RingStream } from './ring-stream.ts';
-import { SocketStream } from './socket-stream.ts';
 import type { Stream } from './stream.ts';
 
 /** A data connection for worker threads: a blocking socket, or two ring buffers serviced by an event loop. */

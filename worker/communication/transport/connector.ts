@@ -6,6 +6,11 @@ export interface Address {
   port: number;
 }
 
+/** Formats `host:port`, with brackets for IPv6. */
+export function formatAddress({ host, port }: Address): string {
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
 /** Creates TCP or gRPC connections. Both carry the same byte stream. */
 export interface Connector {
   /** The listening port. */

@@ -13,7 +13,7 @@ import {
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { describeCallError, listenWithTls, type TlsListener, tlsChannel } from '../auth/mutual-tls.ts';
 import type { Connection } from './connection.ts';
-import type { Address, Connector } from './connector.ts';
+import { type Address, type Connector, formatAddress } from './connector.ts';
 import { pump } from './ring-stream.ts';
 
 // Errors are returned to callers, so gRPC need not log them.
@@ -66,8 +66,8 @@ export class GrpcConnector implements Connector {
     this.port = this.#listener.port;
   }
 
-  async dial({ host, port }: Address): Promise<Duplex> {
-    const client = new Client(authority(host, port), ...tlsChannel(this.#credentials, channelOptions));
+  async dial(address: Address): Promise<Duplex> {
+    const client = new Client(formatAddress(address), ...tlsChannel(this.#credentials, channelOptions));
     this.#clients.push(client);
     const call = client.makeBidiStreamRequest(path, identity, identity, new Metadata()).on('error', () => {});
     const signal = AbortSignal.timeout(dialMs);
@@ -90,8 +90,4 @@ export class GrpcConnector implements Connector {
     void this.#listener?.close();
     this.#server.forceShutdown();
   }
-}
-
-function authority(host: string, port: number): string {
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
 }

@@ -1,6 +1,7 @@
+import { createHash } from 'node:crypto';
 /** The first message of every connection. See handshake.ts. */
 export interface Hello {
-  /** See fenceHash in fence.ts. */
+  /** See {@link fenceHash}. */
   fence: bigint;
   rank: number;
   worldSize: number;
@@ -24,4 +25,16 @@ export function decodeHello(bytes: Buffer): Hello | undefined {
   if (bytes.length !== helloBytes || bytes.readUInt32LE(0) !== magic) return undefined;
   const [rank, worldSize, channel] = [4, 8, 12].map((at) => bytes.readUInt32LE(at)) as [number, number, number];
   return { fence: bytes.readBigUInt64LE(16), rank, worldSize, channel };
+}
+
+/** Fencing token. Connections from another job or attempt are rejected. */
+export interface Fence {
+  jobUid: string;
+  attempt: number;
+}
+
+/** Sent in the handshake of every connection. */
+export function fenceHash({ jobUid, attempt }: Fence): bigint {
+  const text = JSON.stringify([jobUid, attempt]);
+  return createHash('sha256').update(text).digest().readBigUInt64LE(0);
 }

@@ -1,5 +1,5 @@
 import { once } from 'node:events';
-import { connect, createServer, type Server, type Socket } from 'node:net';
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ConnectionRateLimit, listenBacklog } from '../auth/rate-limit.ts';
 import { UnauthenticatedSockets } from '../auth/unauthenticated.ts';
@@ -17,8 +17,7 @@ export class TcpConnector implements Connector {
   readonly #unauthenticated = new UnauthenticatedSockets();
 
   get port(): number {
-    const address = this.#server.address();
-    return address !== null && typeof address === 'object' ? address.port : 0;
+    return (this.#server.address() as AddressInfo | null)?.port ?? 0;
   }
 
   async listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void> {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { credentials } from '../../../test/security/credentials.ts';
+import type { Address } from '../../communication/transport/connector.ts';
 import { type ControlPort, openControlPort } from '../../membership/control-port.ts';
-import type { Address } from '../../membership/hosts.ts';
 import { Announcements } from '../../membership/recovery/announcements.ts';
 import { RecoveryPeer, serveRecovery } from '../../membership/recovery/service.ts';
 import { announce } from './announce.ts';

@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
+import { type Address, formatAddress } from '../../communication/transport/connector.ts';
 import type { Announcement } from '../../membership/generated/control.ts';
-import { type Address, formatAddress, localAddressFor } from '../../membership/hosts.ts';
+import { localAddressFor } from '../../membership/hosts.ts';
 import type { Announcements } from '../../membership/recovery/announcements.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
 

@@ -15,7 +15,7 @@ export interface MetricsSource {
   config: Pick<WorkerConfig, 'job' | 'rank' | 'worldSize' | 'training'>;
   /** Constant for the life of the process. */
   engine: { engine: EngineName } & EngineSettings;
-  bytesByCollective: () => Promise<Readonly<Record<string, number>>>;
+  bytesByCollective: () => Samples;
   compilation: () => CompilationTotals;
   network: () => Network | undefined;
   memory: () => {
@@ -145,9 +145,9 @@ type Samples = Readonly<Record<string, Sample>>;
  * A metric that is read at scrape time, and is absent while it is undefined. It is a counter if its name says so.
  * @param label if set, `read` returns the samples by the value of this label
  */
-function scraped(name: string, help: string, read: () => Sample | Samples | Promise<Samples>, label?: string): Metric {
-  async function collect(this: Pick<Gauge, 'reset' | 'remove' | 'inc'>) {
-    const value = await read();
+function scraped(name: string, help: string, read: () => Sample | Samples, label?: string): Metric {
+  function collect(this: Pick<Gauge, 'reset' | 'remove' | 'inc'>) {
+    const value = read();
     this.reset();
     if (value === undefined) return this.remove();
     if (typeof value === 'number') return this.inc(value);

@@ -117,7 +117,7 @@ describe('reports', () => {
     const metrics = createMetrics({
       config: config(),
       engine: { engine: 'xla', ...hostFloat32 },
-      bytesByCollective: async () => ({}),
+      bytesByCollective: () => ({}),
       compilation: () => ({ seconds: 0, compiled: 0, cached: 0 }),
       network: () => ({ name: 'IB', nodes: 2, busBytesPerSecond: 3e11 }),
       memory: () => ({ predictedBytes: 0, measuredBytes: 0, device: undefined, reuse: undefined }),
@@ -206,7 +206,7 @@ describe('telemetry server', () => {
     config: config(),
     compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
     engine: { engine: 'xla', device: 'gpu', precision: 'tf32' },
-    bytesByCollective: () => Promise.resolve({ 'one-shot': 5, 'two-shot': 7 }),
+    bytesByCollective: () => ({ 'one-shot': 5, 'two-shot': 7 }),
     memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, reuse }),
   });
   /** Labels that every metric of this worker carries. */

@@ -12,6 +12,7 @@ import {
 } from '@hayate/crds/worker-config.ts';
 import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
+import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { CompileProgress } from '../../engine/compiler.ts';
@@ -65,7 +66,6 @@ export class Telemetry {
   readonly #startedMs: number;
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
-  #sentBytes: (steps: number) => Promise<Readonly<Record<string, number>>> = async () => ({});
   #tokenizedRows: number | undefined;
   #download: DownloadProgress | undefined;
   #loading: WorkerReport['loading'];
@@ -167,13 +167,9 @@ export class Telemetry {
     this.#download = progress;
   }
 
-  /** Registers the source of bytes sent per collective. `read` gets the number of steps run in this attempt. */
-  countBytes(read: (steps: number) => Promise<Readonly<Record<string, number>>>): void {
-    this.#sentBytes = read;
-  }
-
-  #bytesByCollective(): Promise<Readonly<Record<string, number>>> {
-    return this.#sentBytes(this.#run.step - this.#firstStep);
+  #bytesByCollective(): SentBytes {
+    const { agreed, rank, step } = this.#run;
+    return sentBytes(agreed?.plan, rank, step - this.#firstStep);
   }
 
   /** The current /status response. Undefined before training and on ranks other than 0. */
@@ -368,7 +364,7 @@ export class Telemetry {
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
     await this.#callbacks?.end('finished', times.callbacksFinishedMs);
-    const bytesByCollective = await this.#bytesByCollective();
+    const bytesByCollective = this.#bytesByCollective();
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
     const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
