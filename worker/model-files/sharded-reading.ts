@@ -33,7 +33,7 @@ function rangesOf({ shape, transposed, ranges }: SourceTensor, maxElements: numb
   if (transposed === undefined && ranges !== undefined) {
     // A checkpoint fetches the blocks of one read concurrently.
     const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
-    return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group.at(-1)!.end }));
+    return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
   }
   const row = transposed === undefined ? 1 : elements / transposed.outputs;
   const length = row * Math.max(1, Math.floor(maxElements / row));
