@@ -12,6 +12,14 @@ export interface HttpResponse {
   headers: IncomingHttpHeaders;
   /** Without its content encoding. Read it to the end, or abort the request. */
   body: AsyncIterable<Uint8Array>;
+  /** Set if the response comes from another origin. */
+  redirect: Redirect | undefined;
+}
+
+/** Where redirects have led, and the address ranges that the place must not be in. */
+export interface Redirect {
+  url: URL;
+  forbidden: readonly string[];
 }
 
 /** A URL without its userinfo and query, which may hold credentials. */
@@ -25,21 +33,35 @@ const loopbackRanges = ['127.0.0.0/8', '0.0.0.0', '::1', '::'];
 /**
  * Sends a GET request to a server outside the job, through the proxy if there is one, and follows redirects. `headers`
  * and the userinfo of `url` go only to the origin of `url`; `fetch` would send a header such as `x-api-key` anywhere.
+ * @param known the `redirect` of an earlier response for `url`, to which the request then goes directly
  * @throws RequestError if a retry cannot help, and otherwise the error of the connection or the reason of `signal`
  */
-export async function httpGet(url: URL, headers: Headers, signal: AbortSignal): Promise<HttpResponse> {
+export async function httpGet(
+  url: URL,
+  headers: Headers,
+  signal: AbortSignal,
+  known?: Redirect,
+): Promise<HttpResponse> {
   const { range } = headers;
   const hasUserinfo = url.username !== '' || url.password !== '';
   let own: Headers | undefined = { ...headers, ...(hasUserinfo && { authorization: basicAuthorization(url) }) };
-  let forbidden: readonly string[] = [];
-  for (let [current, redirects] = [url, 0]; redirects <= maxRedirects; redirects++) {
+  if (known !== undefined) own = undefined;
+  let forbidden = known?.forbidden ?? [];
+  for (
+    let [current, redirects] = [known?.url ?? url, known === undefined ? 0 : 1];
+    redirects <= maxRedirects;
+    redirects++
+  ) {
     const refuse = () => new RequestError(`it redirects to ${current.origin}, which is internal to the worker's host`);
     if (isInRanges(hostOf(current), forbidden)) throw refuse();
     const { response, address } = await send(current, own ?? (range === undefined ? {} : { range }), signal);
     const { statusCode: status = 0, headers: received } = response;
     const isRedirect = [301, 302, 303, 307, 308].includes(status) && received.location !== undefined;
     const isInternal = isInRanges(address, forbidden);
-    if (!isRedirect && !isInternal) return { status, headers: received, body: decoded(response) };
+    if (!isRedirect && !isInternal) {
+      const redirect = own === undefined ? { url: current, forbidden } : undefined;
+      return { status, headers: received, body: decoded(response), redirect };
+    }
     response.destroy();
     if (isInternal) throw refuse();
     const next = URL.parse(received.location!, nameOf(current));

@@ -2,7 +2,7 @@ import path from 'node:path';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { defaultRetry, HttpFile, isTransientStatus } from '../data/shards/http.ts';
 import { formatBytes } from '../format.ts';
-import { type Headers, httpGet } from '../io/http.ts';
+import { type Headers, httpGet, nameOf } from '../io/http.ts';
 import { checkRelative, confine } from '../io/local-files.ts';
 import { RequestError } from '../io/network.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
@@ -58,11 +58,14 @@ async function openHttp(
   { headers: sent, timeoutMs }: HttpOptions,
   buffered: { bytes: number },
 ): Promise<ReadableFile> {
-  const file = new HttpFile(new URL(url), { headers: sent, warn() {}, retry: { ...defaultRetry, timeoutMs } });
   const unavailable = (cause: Error): never => {
     if ((cause instanceof ProgramError || cause instanceof RequestError) && !cause.retryable) throw cause;
     const why = textOf(cause instanceof ProgramError ? (cause.cause ?? cause) : cause);
-    throw new StorageError('failed', `${file.name} is unavailable: ${why}; check the URL and its server`, cause);
+    throw new StorageError(
+      'failed',
+      `${nameOf(new URL(url))} is unavailable: ${why}; check the URL and its server`,
+      cause,
+    );
   };
   const abort = new AbortController();
   const timed = <T>(pending: Promise<T>) =>
@@ -71,7 +74,9 @@ async function openHttp(
       return unavailable(cause);
     });
   // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
-  const { status, headers, body } = await timed(httpGet(new URL(url), { ...sent, range: 'bytes=0-0' }, abort.signal));
+  const { status, headers, body, redirect } = await timed(
+    httpGet(new URL(url), { ...sent, range: 'bytes=0-0' }, abort.signal),
+  );
   try {
     if (status !== 200 && status !== 206) {
       const error = new Error(`the server responded with ${status}`);
@@ -98,6 +103,8 @@ async function openHttp(
   }
   const bytes = Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
+  const retry = { ...defaultRetry, timeoutMs };
+  const file = new HttpFile(new URL(url), { headers: sent, warn() {}, retry, redirect });
   const read = async (offset: number, target: Uint8Array) => {
     let done = 0;
     for await (const chunk of file.stream(offset, Math.min(bytes, offset + target.length))) {

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { type HttpResponse, httpGet, nameOf } from '../../io/http.ts';
+import { type Headers, type HttpResponse, httpGet, nameOf, type Redirect } from '../../io/http.ts';
 import { RequestError } from '../../io/network.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 
@@ -20,9 +20,11 @@ export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutM
 const maxRetryAfterMs = 30_000;
 
 interface HttpOptions {
-  headers?: Readonly<Record<string, string>> | undefined;
+  headers?: Headers | undefined;
   warn: (message: string) => void;
   retry?: RetryPolicy;
+  /** That of an earlier response for the file. */
+  redirect?: Redirect | undefined;
 }
 
 export function isTransientStatus(status: number): boolean {
@@ -36,11 +38,13 @@ export class HttpFile {
   readonly #url: URL;
   readonly #options: HttpOptions;
   #sizeBytes: number | undefined;
+  #redirect: Redirect | undefined;
 
   constructor(url: URL, options: HttpOptions) {
     this.name = nameOf(url);
     this.#url = url;
     this.#options = options;
+    this.#redirect = options.redirect;
   }
 
   async size(): Promise<number> {
@@ -64,7 +68,7 @@ export class HttpFile {
       let retryAfterMs = 0;
       try {
         const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
-        const response = await timed(httpGet(this.#url, headers, abort.signal));
+        const response = await timed(this.#get(headers, abort.signal));
         retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers['retry-after']) || 0);
         let position = this.#accept(response, offset);
         if (response.status === 416) return;
@@ -87,6 +91,7 @@ export class HttpFile {
       } catch (error) {
         if (error instanceof ProgramError) throw error;
         if (error instanceof RequestError) throw this.#invalid(error.message);
+        this.#redirect = undefined;
         const reason = textOf(abort.signal.reason ?? error);
         if (++failures >= attempts)
           throw new DataUnavailableError(
@@ -100,6 +105,17 @@ export class HttpFile {
       // Jitter keeps the ranks from retrying in lockstep.
       await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
     }
+  }
+
+  /**
+   * The Hub limits the requests that it redirects to its CDN, so later ones go there directly. A signed URL may expire
+   * or be valid for one range only. If it is refused, the file's own URL gives a new one.
+   */
+  async #get(headers: Headers, signal: AbortSignal): Promise<HttpResponse> {
+    let response = this.#redirect && (await httpGet(this.#url, headers, signal, this.#redirect));
+    if (response === undefined || response.status >= 400) response = await httpGet(this.#url, headers, signal);
+    this.#redirect = response.redirect;
+    return response;
   }
 
   /** Returns the file offset of the response body. Only a ProgramError is permanent. */
