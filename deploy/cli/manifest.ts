@@ -7,7 +7,7 @@ import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { CommandError } from './command-error.ts';
-import { fieldOf, type Override, withOverride } from './overrides.ts';
+import { isSetBy, type Override, pathProblem, withOverride } from './overrides.ts';
 import { parseYaml } from './yaml.ts';
 
 /** An error in a manifest file. `line` and `column` are 1-based. */
@@ -73,11 +73,18 @@ export function readManifests(
       }
       if (document.value === null) continue;
       const isJob = (document.value as { kind?: unknown }).kind === resource.kind;
-      const read = readObject(path, isJob ? overrides.reduce(withOverride, document.value) : document.value, exists);
+      let value: unknown = document.value;
+      for (const override of isJob ? overrides : []) {
+        const message = pathProblem(value, override);
+        if (message === undefined) value = withOverride(value, override);
+        else problems.push({ file: '--set', message });
+      }
+      const read = readObject(path, value, exists);
       const errors = 'problems' in read ? read.problems : duplicateProblems(read, jobs);
-      const isOverridden = (field: string) => overrides.some((each) => `${field}.`.startsWith(`${fieldOf(each)}.`));
       const locate = (field: string) =>
-        isOverridden(field) ? { file: '--set' } : { file: path, ...document.positionOf(field) };
+        isJob && overrides.some((each) => isSetBy(each, field, document.value))
+          ? { file: '--set' }
+          : { file: path, ...document.positionOf(field) };
       problems.push(...errors.map((problem) => ({ ...problem, ...locate(problem.field) })));
       if (errors.length > 0 || 'problems' in read) continue;
       if ('file' in read) jobs.push(read);

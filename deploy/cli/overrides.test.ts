@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readManifests } from './manifest.ts';
+import { problemLine, readManifests } from './manifest.ts';
 import { parseOverride, withOverride } from './overrides.ts';
 
 const applied = (object: object, ...texts: string[]) =>
@@ -37,10 +37,20 @@ describe('--set', () => {
       metadata: { name: 'a' },
       spec,
     });
-    const { problems } = readManifests([{ path: 'job.yaml', text }], () => true, [parseOverride('training.stpes=2')!]);
-    assert.deepEqual(
-      problems.map(({ file, field }) => [file, field]),
-      [['--set', 'spec.training.stpes']],
-    );
+    const problemsOf = (...texts: string[]) =>
+      readManifests(
+        [{ path: 'job.yaml', text }],
+        () => true,
+        texts.map((each) => parseOverride(each)!),
+      ).problems.map(problemLine);
+    assert.match(problemsOf('training.stpes=2').join('\n'), /^--set: spec\.training\.stpes is not a known field.*$/);
+    assert.match(problemsOf('trainng.steps=2').join('\n'), /^--set: spec\.trainng is not a known field.*$/);
+    const units = 'training.parameters.units';
+    assert.deepEqual(problemsOf(`${units}=[1]`, `${units}[1]=2`), []);
+    assert.deepEqual(problemsOf(`${units}=[1]`, `${units}[2]=2`, `${units}.0=2`, 'training.steps.x=1'), [
+      `--set: spec.${units} has 1 element in the manifest, so [2] would leave a gap`,
+      `--set: spec.${units} is a list; select an element like [0]`,
+      '--set: spec.training.steps is 1, which has no field x',
+    ]);
   });
 });

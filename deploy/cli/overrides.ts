@@ -1,4 +1,5 @@
 import { parse } from 'yaml';
+import { count } from './format.ts';
 
 /** A `--set path=value`. `path` starts at the root of the manifest. */
 export interface Override {
@@ -28,8 +29,34 @@ export function parseOverride(text: string): Override | undefined {
   }
 }
 
-export function fieldOf({ path }: Override): string {
+function fieldOf({ path }: Pick<Override, 'path'>): string {
   return path.map((key, at) => (typeof key === 'number' ? `[${key}]` : at === 0 ? key : `.${key}`)).join('');
+}
+
+/** Whether `field` is within the override's value, or within an object that its path has added to `original`. */
+export function isSetBy({ path }: Override, field: string, original: unknown): boolean {
+  let found = original;
+  const added = path.findIndex((key) => (found = (found as Record<string, unknown> | null)?.[key]) === undefined);
+  const root = fieldOf({ path: added < 0 ? path : path.slice(0, added + 1) });
+  return field === root || field.startsWith(`${root}.`) || field.startsWith(`${root}[`);
+}
+
+/** Why the path does not fit the object, so that setting it would discard a value or change another element. */
+export function pathProblem(object: unknown, { path }: Override): string | undefined {
+  let found = object;
+  for (const [at, key] of path.entries()) {
+    const field = fieldOf({ path: path.slice(0, at) });
+    const isIndex = typeof key === 'number';
+    found ??= isIndex ? [] : {};
+    if (Array.isArray(found)) {
+      if (!isIndex) return `${field} is a list; select an element like [0]`;
+      if (key > found.length)
+        return `${field} has ${count(found.length, 'element')} in the manifest, so [${key}] would leave a gap`;
+    } else if (isIndex) return `${field} is not a list`;
+    else if (typeof found !== 'object') return `${field} is ${JSON.stringify(found)}, which has no field ${key}`;
+    found = (found as Record<string | number, unknown>)[key];
+  }
+  return undefined;
 }
 
 /** Returns a copy with the value set, and creates the objects on its path. */

@@ -44,7 +44,7 @@ describe("A user's own program @e2e", function () {
     const script = `import { loadModel } from '${path.join(root, 'worker/api.ts')}';
 const { predict } = await loadModel('own');
 console.log(predict([{ area: 100, city: 'Paris' }, { city: 'Lyon', area: '60' }]).map(([price]) => Math.round(price / 1000)).join());
-try { predict([[0, 0, 1], { area: 1, city: 'Nice' }]); } catch ({ message }) { console.log(message); }`;
+try { predict([{ area: 1, city: 'Lyon' }, { area: 1, city: 'Nice' }]); } catch ({ message }) { console.log(message); }`;
     assert.match(
       await node('--input-type=module', '--eval', script),
       /^500,180\ncannot predict sample 1: column city has 'Nice'/,

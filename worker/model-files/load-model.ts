@@ -1,22 +1,25 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
-import { type Cells, type CsvEncoding, encodeFeatures } from '../data/csv/encoding.ts';
+import { type Cells, type CsvEncoding, encodeFeatures, isEncoding } from '../data/csv/encoding.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import type { ModelMetadata } from '../graph/saved-model.ts';
+import { isRecord } from '../program/options.ts';
 import type { Preprocessing } from '../program/pixels.ts';
+import { textOf } from '../program/program-error.ts';
 
-/** The values of a sample's `x` in row-major order, or the cells of a row by column if `csvDataset` read the data. */
-type Sample = ArrayLike<number> | Readonly<Record<string, string | number | boolean | null>>;
+/** Cells by column. Not a `Record`, to which TypeScript does not assign an interface. */
+type RowOf<Row> = object & { [Column in keyof Row]: string | number | boolean | null | undefined };
 
 /** The result of {@link loadModel}. */
 export interface LoadedModel {
   /**
-   * Returns the flattened output for each sample: logits, unless the model ends with an activation. A standardized
-   * target of `csvDataset` is scaled back. Throws TypeError for an invalid sample, or for several inputs or outputs.
+   * Returns the flattened output for each sample: logits, unless the model ends with an activation. A sample is the
+   * values of `x` in row-major order or, if `csvDataset` read the data, the cells of a row by column. A standardized
+   * target is scaled back. Throws TypeError for an invalid sample, or for several inputs or outputs.
    */
-  predict: (samples: readonly Sample[]) => number[][];
+  predict: <Row extends RowOf<Row>>(samples: readonly (ArrayLike<number> | Row)[]) => number[][];
   /** Class names by label. Empty if the training data has none. */
   classes: readonly string[];
   /** The `metadata` of the training data. */
@@ -50,12 +53,13 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   const model = await tf.loadLayersModel(pathToFileURL(file).href);
   const saved = (model.getUserDefinedMetadata() ?? {}) as ModelMetadata;
   const { classes = [], dataset: metadata = {}, preprocessing = {} } = saved;
-  const csv = metadata['csv'] as CsvEncoding | undefined;
+  const csv = isEncoding(metadata['csv']) ? metadata['csv'] : undefined;
   const { mean, std } = csv !== undefined && 'mean' in csv.target ? csv.target : { mean: 0, std: 1 };
 
   const predict: LoadedModel['predict'] = (samples) => {
     if (model.inputs.length > 1 || model.outputs.length > 1)
       throw new TypeError('predict needs a model with one input and one output; pass tensors to model.predict');
+    if (!Array.isArray(samples)) throw new TypeError('predict takes a list of samples; write predict([sample])');
     if (samples.length === 0) return [];
     const { shape, dtype } = model.inputs[0]!;
     const sampleShape = shape.slice(1) as number[];
@@ -69,13 +73,17 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   return { predict, classes, metadata, preprocessing, model, tf };
 }
 
-function valuesOf(sample: Sample, index: number, size: number, csv: CsvEncoding | undefined): number[] {
+function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding | undefined): number[] {
   try {
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
-    if (!isList && (csv === undefined || typeof sample !== 'object'))
-      throw new TypeError('it is not a list of numbers');
-    const values = isList ? Array.from(sample as ArrayLike<number>) : encodeFeatures(sample as Cells, csv!);
+    if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
+    // The raw values of a row can have the length of the model's input, and would then skip the scaling.
+    if (csv !== undefined && (isList || !isRecord(sample)))
+      throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
+    const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);
     if (values.length !== size) throw new TypeError(`it has ${values.length} values, but the model needs ${size}`);
+    const at = values.findIndex((value) => !Number.isFinite(value));
+    if (at >= 0) throw new TypeError(`its value ${at} is ${textOf(values[at])}, which is not a finite number`);
     return values;
   } catch (cause) {
     throw new TypeError(`cannot predict sample ${index}: ${(cause as Error).message}`, { cause });

@@ -200,6 +200,16 @@ describe('parseParameters', () => {
     assert.deepEqual(Object.entries(parsed.inner), [['toString', 'none']]);
   });
 
+  it('reports unknown parameters in nested objects and in lists', async () => {
+    const layers = z.array(z.object({ units: z.int().default(1) })).optional();
+    const parameters = z.object({ adam: z.object({ beta: z.number().default(0.9) }).prefault({}), layers });
+    const program = { ...(await load()), parameters };
+    assert.throws(
+      () => parseParameters(program, { adam: { bta: 1 }, layers: [{ units: 2 }, { unit: 2 }] }),
+      /parameters\.adam\.bta: .* did you mean beta\?; training\.parameters\.layers\.1\.unit: /,
+    );
+  });
+
   it('reports all invalid and unknown parameters at once', async () => {
     const program = await load();
     assert.throws(

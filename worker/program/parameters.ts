@@ -1,5 +1,6 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import type { TrainingProgram } from './define.ts';
+import { isRecord } from './options.ts';
 import { ConfigurationError, callProgram } from './program-error.ts';
 
 /**
@@ -9,7 +10,7 @@ export function parseParameters(program: TrainingProgram, given: Readonly<Record
   const schema = program.parameters;
   if (schema === undefined) return given;
   const parsed = callProgram('parameters', () => schema.safeParse(ownOnly(given)));
-  const problems = unknownKeys(schema, given);
+  const problems = unknownKeys(schema as Schema, given, 'training.parameters');
   for (const { path, message } of parsed.error?.issues ?? []) {
     problems.push(`${['training.parameters', ...path.map(String)].join('.')}: ${message}`);
   }
@@ -26,15 +27,25 @@ function ownOnly(value: unknown): unknown {
   return copy;
 }
 
-/** One message per unknown key, since the schema would drop them silently. */
-function unknownKeys(schema: object, given: Readonly<Record<string, unknown>>): string[] {
-  const { shape, def } = schema as { shape?: unknown; def?: { catchall?: unknown } };
-  if (typeof shape !== 'object' || shape === null || def?.catchall !== undefined) return [];
+/** The parts of a zod schema that contain others. A program may bring its own copy of zod. */
+interface Schema {
+  shape?: Readonly<Record<string, Schema>>;
+  def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };
+}
+
+/** One message per unknown key at any depth, since the schema would drop them silently. */
+function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
+  const { catchall, innerType = def.in, element } = def;
+  if (innerType !== undefined) return unknownKeys(innerType, given, path);
+  if (element !== undefined && Array.isArray(given))
+    return given.flatMap((each, at) => unknownKeys(element, each, `${path}.${at}`));
+  if (!isRecord(shape) || !isRecord(given)) return [];
   const known = Object.keys(shape);
-  return Object.keys(given).flatMap((key) => {
-    if (known.includes(key)) return [];
+  return Object.entries(given).flatMap(([key, value]) => {
+    if (known.includes(key)) return unknownKeys(shape[key]!, value, `${path}.${key}`);
+    if (catchall !== undefined) return [];
     const suggestion = nearest(key, known);
     const hint = suggestion === undefined ? `it has ${known.join(', ') || 'none'}` : `did you mean ${suggestion}?`;
-    return [`training.parameters.${key}: the program has no such parameter; ${hint}`];
+    return [`${path}.${key}: the program has no such parameter; ${hint}`];
   });
 }

@@ -14,11 +14,13 @@ describe('csvDataset', () => {
   after(() => rmSync(directory, { recursive: true }));
 
   const options = { numeric: ['area'], categorical: ['city'], target: 'price' };
-  const read = (rows: string, columns: Parameters<typeof csvDataset>[1] = options) => {
+  const readText = (text: string, columns: Parameters<typeof csvDataset>[1] = options) => {
     const file = path.join(directory, 'houses.csv');
-    writeFileSync(file, `\ufeffarea,city,price\r\n${rows.replaceAll('\n', '\r\n')}`);
+    writeFileSync(file, text);
     return csvDataset(file, columns);
   };
+  const read = (rows: string, columns?: Parameters<typeof csvDataset>[1]) =>
+    readText(`\ufeffarea,city,price\r\n${rows.replaceAll('\n', '\r\n')}`, columns);
   const samplesOf = ({ numSamples, getItem }: CsvDataset) =>
     Array.fromAsync({ length: numSamples }, async (_, index) => {
       const { x, y } = await getItem(index, Math.random);
@@ -69,6 +71,20 @@ describe('csvDataset', () => {
     await assert.rejects(read(two, { ...options, target: 'area' }), /the column area twice/);
     await assert.rejects(read(`${two}1,Lyon\n`), /line 4/);
     await assert.rejects(read(''), /found no rows/);
+  });
+
+  it('accepts spaces in the header, unnamed columns and mixed line endings, but no column twice', async () => {
+    const dataset = await readText('area, city, price,,\r\n10, Nice, 100,,\n30, Lyon, 500,,\r\n');
+    assert.deepEqual(await samplesOf(dataset), [
+      [-1, 0, 1, 100],
+      [1, 1, 0, 500],
+    ]);
+    await assert.rejects(readText('area,city,area,price\n1,Lyon,2,3\n'), /the header has the column area twice/);
+  });
+
+  it('does not mistake an option named features for an encoding', async () => {
+    const mistaken = { features: ['area'], target: 'price' };
+    await assert.rejects(read(two, mistaken), /has no option features/);
   });
 
   it('encodes a validation file like the training file, and any other encoding is refused', async () => {

@@ -11,6 +11,7 @@ import {
   type CsvEncoding,
   encodeCell,
   encodeFeatures,
+  isEncoding,
   type NumericColumn,
   numberIn,
   textIn,
@@ -64,7 +65,7 @@ type MapRows = <T>(read: (row: Cells) => T) => T[];
  * const data = () => csvDataset('/data/houses.csv', { numeric: ['area'], categorical: ['city'], target: 'price' });
  */
 export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEncoding): Promise<CsvDataset> {
-  const isFitted = typeof columns === 'object' && 'features' in columns;
+  const isFitted = isEncoding(columns);
   if (!isFitted) checkOptions(columns);
   const skip = (error: SampleError) => {
     throw error;

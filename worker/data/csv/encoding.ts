@@ -1,3 +1,4 @@
+import { isRecord } from '../../program/options.ts';
 import { textOf } from '../../program/program-error.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
@@ -30,6 +31,9 @@ export interface CsvEncoding {
 
 export type Column = CsvEncoding['target'];
 export type Cells = Readonly<Record<string, unknown>>;
+
+export const isEncoding = (value: unknown): value is CsvEncoding =>
+  isRecord(value) && Array.isArray(value['features']) && isRecord(value['target']);
 
 export const widthOf = (column: Column): number => ('categories' in column ? column.categories.length : 1);
 

@@ -110,8 +110,26 @@ async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unkno
     }
     yield decoder.decode();
   }
-  const parser = parse({ columns: true, info: true, skip_empty_lines: true, max_record_size: maxRowBytes });
+  const parser = parse({
+    columns: columnNames,
+    info: true,
+    skip_empty_lines: true,
+    max_record_size: maxRowBytes,
+    // By default the first line ending is the only one, which fails on a file that another system has appended to.
+    record_delimiter: ['\r\n', '\n', '\r'],
+  });
   return pipeline(decoded(), parser, () => {});
+}
+
+/** The parser would keep the last of two columns with one name. Spreadsheets export unnamed ones. */
+function columnNames(header: string[]): string[] {
+  const names = header.map((name) => name.trim());
+  const seen = new Set<string>();
+  for (const name of names) {
+    if (name !== '' && seen.has(name)) throw new Error(`the header has the column ${name} twice; rename one`);
+    seen.add(name);
+  }
+  return names;
 }
 
 /** Collects the parts of a row. Unlike `readline`, it does not keep an oversized one. */
