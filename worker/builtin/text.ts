@@ -1,7 +1,10 @@
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
+import { dataScope } from '../data/scope.ts';
 import type { Corpus } from '../data/text/corpus.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
+import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { causalModelTypes, modelError } from '../model-files/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -70,10 +73,13 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
   const descriptions = new WeakMap<P, Promise<DataDescription>>();
 
   async function describe(parameters: P): Promise<DataDescription> {
-    // `data` reports its own errors. A job for a cluster must also be validated on a machine that lacks its data.
-    const withoutData = async () => ({
-      shape: { sequenceLength: parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters)) },
-    });
+    const withoutData = async (error: unknown) => {
+      // A job for a cluster must also be validated on a machine that lacks its data, and `data` reports its own errors.
+      // A worker has read the data before. After an outage it must restart, or its model would differ from its peers'.
+      if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
+      const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
+      return { shape: { sequenceLength } };
+    };
     if (!descriptions.has(parameters))
       descriptions.set(
         parameters,
