@@ -23,5 +23,6 @@ export function withRules<Schema extends z.ZodType>(schema: Schema, ...rules: Ru
     const path = fieldPath.split('.').slice(1);
     refined = refined.refine(holds, { message, path, when: reads && (({ value }) => reads.safeParse(value).success) });
   }
-  return refined.meta({ 'x-kubernetes-validations': rules.map(({ holds: _, reads: __, ...rule }) => rule) });
+  const forCrd = rules.map(({ rule, message, fieldPath }) => ({ rule, message, ...(fieldPath && { fieldPath }) }));
+  return refined.meta({ 'x-kubernetes-validations': forCrd });
 }

@@ -326,18 +326,6 @@ describe('hayate @integration', () => {
     assert.deepEqual(seen.trim().split('\n').sort(), ['GPU-0', 'GPU-1']);
   });
 
-  it('gives workers an hour to save a checkpoint, unless the template sets a grace period', async () => {
-    const noting = "console.log('grace', JSON.parse(process.env.HAYATE_CONFIG).gracePeriodSeconds);";
-    const containers = [{ name: 'worker', command: [process.execPath, '-e', noting + scriptedWorker] }];
-    const jobs = [undefined, 7].map((terminationGracePeriodSeconds, at) =>
-      manifest(`job${at}`, 'steps', {
-        workers: { replicas: 1, template: { spec: { containers, terminationGracePeriodSeconds } } },
-      }),
-    );
-    const { out } = await run('run', ...jobs);
-    assert.deepEqual(out.match(/^grace .*/gm)?.sort(), ['grace 3600', 'grace 7']);
-  });
-
   it('starts nothing if a job requests too many GPUs, and reports the shortfall', async () => {
     const path = manifest('pair', 'steps', { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' } });
     const { status, out, err } = await begin(['run', path], machineWith(1)).ended;

@@ -65,6 +65,14 @@ describe('what a run tells its user @e2e', function () {
     assert.equal(out.split('tf is not defined').length, 2, out);
   });
 
+  it('comes from workers that have an hour to save a checkpoint, unless the template says otherwise', async () => {
+    const pod = 'workers.template.spec';
+    const args = ['run', 'job.yaml', '--set', `${pod}.containers[0].command=[printenv, HAYATE_CONFIG]`];
+    assert.match((await run(args)).out, /"gracePeriodSeconds":3600,/);
+    const { out } = await run([...args, '--set', `${pod}.terminationGracePeriodSeconds=7`]);
+    assert.match(out, /"gracePeriodSeconds":7,/);
+  });
+
   it('is the command that resumes after Ctrl-C', async () => {
     const interrupted = await run(['run', 'job.yaml', '--set', 'training.steps=10000000'], /step [1-9]\d*\//);
     assert.equal(interrupted.status, 130);

@@ -15,6 +15,7 @@ export interface JobState {
   phase: Phase;
   attempt: number;
   ready: number;
+  /** Includes those that do not count toward `maxRestarts`, as after an eviction. */
   restarts: number;
   /** Latest report of rank 0 in this attempt. */
   report?: WorkerReport;
@@ -92,7 +93,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     phase: status.phase ?? before.phase,
     attempt,
     ready: status.workers?.ready ?? 0,
-    restarts: status.restarts?.counted ?? 0,
+    restarts: (status.restarts?.counted ?? 0) + (status.restarts?.uncounted ?? 0),
     failures: status.failures ?? [],
   };
   if (attempt !== before.attempt) {
@@ -184,7 +185,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   return { state: validated.state, events: [...events, ...validated.events] };
 }
 
-const warningTypes = new Set<string>(Object.values(warningConditions));
+const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue']);
 
 /** Marks `warnings` as printed in `state`. Each arrives twice: in a report, and joined with others in a condition. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {

@@ -222,8 +222,8 @@ function restartsText(state: JobState): string {
   const last = lastRootCause(state.failures);
   if (last === undefined) return String(state.restarts);
   const who = last.rank === undefined ? (last.pod ?? 'a worker') : `rank ${last.rank}`;
-  const why = failureMessages[last.class as FailureClass] ?? last.message;
-  return `${state.restarts}; last cause: ${who} ${why}`;
+  const known = failureMessages[last.class as FailureClass];
+  return `${state.restarts}; last cause: ${who} ${known ?? `(${last.message})`}`;
 }
 
 function row(name: string, text: string): string {

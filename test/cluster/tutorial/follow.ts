@@ -58,7 +58,7 @@ const [submit, kill, talk] = blocks.slice(-3) as [string, string, string];
 const [submitted] = await Promise.all([shell(submit), shell(kill)]);
 assert.match(
   submitted,
-  /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks[^]*sharding +Full/,
+  /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks[^]*sharding +Full\n +restarts +1;/,
 );
 const answer = await shell(talk);
 assert.ok(answer.endsWith(tutorialBlocks(tutorial, 'text')[0]!), answer);

@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict';
+import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { initialState, observeJob } from './job-state.ts';
+import { eventLines } from './view.ts';
+
+const job = (status: TrainingJobStatus) =>
+  ({ metadata: { name: 'mnist' }, spec: { workers: {}, training: {} }, status }) as TrainingJob;
+const running = observeJob(initialState(job({})), job({ phase: 'Running', attempt: 1 })).state;
+
+describe('observeJob', () => {
+  it('counts the restart after a lost pod, although maxRestarts does not', () => {
+    assert.equal(observeJob(running, job({ restarts: { counted: 1, uncounted: 2 } })).state.restarts, 3);
+  });
+
+  it('warns of an overdue checkpoint', () => {
+    const overdue = { type: 'CheckpointOverdue', status: 'True', reason: 'NotWritten', message: 'late' } as never;
+    const { state, events } = observeJob(running, job({ phase: 'Running', attempt: 1, conditions: [overdue] }));
+    assert.deepEqual(
+      events.flatMap((event) => eventLines(event, state)),
+      ['mnist: warning: late'],
+    );
+  });
+});
