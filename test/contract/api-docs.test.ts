@@ -49,7 +49,7 @@ describe('Program API reference', () => {
     const used = sections.flatMap(({ signature }) => {
       const code = signature.replaceAll(/\/\*\*.*?\*\/|'.*?'|`.*?`/gs, '');
       const typeParameters = /^[\w ]+<(.*)>/.exec(code)?.[1]?.match(/(?<=^|, |const )\w+/g) ?? ([] as string[]);
-      typeParameters.push(...(code.match(/(?<=\[)\w+(?= in )/g) ?? []));
+      typeParameters.push(...(code.match(/(?<=\[)\w+(?= in )|(?<=: <)\w+/g) ?? []));
       return (code.match(/(?<![.\w])[A-Z]\w*/g) ?? []).filter((name) => !typeParameters.includes(name));
     });
     assert.deepEqual([...new Set([...Object.keys(api), ...used]).difference(known)], []);
