@@ -50,7 +50,7 @@ export class Redactor {
     return json === undefined ? value : (JSON.parse(json) as T);
   }
 
-  /** Redacts each chunk that is written to `stream`. The output of worker threads passes through the main thread's. */
+  /** Redacts each chunk that is written to `stream`. By default, the output of worker threads passes through it. */
   guard(stream: Pick<NodeJS.WritableStream, 'write'>): void {
     const write = stream.write.bind(stream) as (...parameters: unknown[]) => boolean;
     stream.write = (chunk: string | Uint8Array, ...rest: unknown[]) => {

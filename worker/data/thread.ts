@@ -2,6 +2,7 @@ import { availableParallelism } from 'node:os';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
 import { failureOf } from '../errors/classify.ts';
 import type { Example } from '../graph/example.ts';
+import { writeOutputDirectly } from '../io/thread-output.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -11,6 +12,7 @@ import { startRegistering, stopRegistering } from './opened-inputs.ts';
 import { ProgramData } from './program-data.ts';
 import { writeBatches } from './queue.ts';
 
+writeOutputDirectly(process.env);
 const port = parentPort as MessagePort;
 const post = (message: FromData) => port.postMessage(message);
 const request = workerData as OpenRequest;

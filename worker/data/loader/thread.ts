@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import { writeOutputDirectly } from '../../io/thread-output.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
@@ -13,6 +14,7 @@ import { createScope, withScope } from '../scope.ts';
 import { loadChunk } from './chunk.ts';
 import type { LoaderRequest, LoaderResponse } from './loader-thread.ts';
 
+writeOutputDirectly(process.env);
 const port = parentPort as MessagePort;
 const { program: source, directory, rawParameters, context } = workerData as OpenRequest;
 const program = await loadProgram(source, directory, context.seed);

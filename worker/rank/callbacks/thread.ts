@@ -1,4 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
+import { writeOutputDirectly } from '../../io/thread-output.ts';
 import { withLocation } from '../../program/error-location.ts';
 import { loadProgram } from '../../program/load.ts';
 import { callable, optionProblems, options } from '../../program/options.ts';
@@ -6,6 +7,7 @@ import { parseParameters } from '../../program/parameters.ts';
 import { textOf } from '../../program/program-error.ts';
 import type { Call, CallbackRequest, Returned } from './messages.ts';
 
+writeOutputDirectly(process.env);
 const port = parentPort!;
 const { program: source, directory, seed, context } = workerData as CallbackRequest;
 const post = (message: Returned) => port.postMessage(message);
@@ -26,9 +28,6 @@ async function run(call: Call): Promise<Returned> {
     return {
       problem: withLocation(`${'reports' in call ? 'onMetrics' : 'onEnd'} threw ${textOf(error)}${cause}`, error),
     };
-  } finally {
-    // The thread is terminated after its last call, which would lose what that has printed.
-    if ('outcome' in call) await new Promise((done) => process.stdout.write('', done));
   }
 }
 
