@@ -58,11 +58,12 @@ describe('what a run tells its user @e2e', function () {
     );
   });
 
-  it('is a failure of the program, once', async () => {
-    edit('model: (tf)', 'model: (typo)');
+  it('is a failure of the program, once, after all that it has printed', async () => {
+    edit('model: (tf) =>', "model: (typo) => (Array.from({ length: 50 }, (_, at) => console.log('line', at)), 0) ||");
     const { status, out } = await run(['run', 'job.yaml']);
     assert.equal(status, 1);
     assert.equal(out.split('tf is not defined').length, 2, out);
+    assert.match(out, /^line 49$/m);
   });
 
   it('comes from workers that have an hour to save a checkpoint, unless the template says otherwise', async () => {
