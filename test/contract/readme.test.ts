@@ -33,9 +33,14 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
 }
 
 describe('README', () => {
-  it('shows the fine-tuning example', () => {
-    const example = read('crds/examples/hugging-face/smollm2.yaml');
-    assert.deepEqual(blocks(read('README.md'), 'yaml'), [example]);
+  it('shows the multi-node example', () => {
+    assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('crds/examples/gpu/chat-8b.yaml')]);
+  });
+
+  it("has the same introduction, comparison and limits as the site's first page", () => {
+    const lead = (file: string, nextHeading: string) =>
+      read(file).split(`\n## ${nextHeading}\n`)[0]!.replaceAll('](docs/', '](').split(/\s+/);
+    assert.deepEqual(lead('docs/index.md', 'Where to start').slice(2), lead('README.md', 'Quick start').slice(3));
   });
 
   it('links a guide that shows what hayate plan prints', async () => {

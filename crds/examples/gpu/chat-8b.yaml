@@ -11,6 +11,7 @@ spec:
     resourceName: nvidia.com/gpu
     template:
       spec: { containers: [{ name: worker, envFrom: [{ secretRef: { name: aws-credentials } }] }] }
+  memory: { sharding: Full }
   training:
     program: { builtin: causal-lm }
     parameters:

@@ -2,9 +2,10 @@ import { defineTraining, fromConfig } from '@hayate/worker/api.ts';
 import { syntheticTokens } from '@hayate/worker/builtin/tokens.ts';
 import { z } from 'zod';
 
-/** Layers, hidden size, intermediate size, heads and key-value heads, from the config.json of Llama 3.1 and 3.2. */
+/** Layers, hidden size, intermediate size, heads and key-value heads, from config.json of SmolLM2 and Llama 3. */
 const shapes = {
   tiny: [2, 32, 64, 4, 2],
+  '135M': [30, 576, 1536, 9, 3],
   '1B': [16, 2048, 8192, 32, 8],
   '3B': [28, 3072, 8192, 24, 8],
   '8B': [32, 4096, 14_336, 32, 8],
@@ -12,7 +13,7 @@ const shapes = {
 } as const;
 
 const schema = z.object({
-  size: z.enum(['tiny', '1B', '3B', '8B', '70B']).default('1B'),
+  size: z.enum(['tiny', '135M', '1B', '3B', '8B', '70B']).default('1B'),
   vocabularySize: z.int().min(2).default(128_256),
   sequenceLength: z.int().min(2).default(2048),
 });
