@@ -28,8 +28,8 @@ export interface WeightMatch {
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
-  /** Why the weights of a job are not those of its last checkpoint. */
-  passedOver?: string;
+  /** Set for the weights of a job. `passedOver` says why they are not those of its last checkpoint. */
+  checkpoint?: { step: number; passedOver: string | undefined };
 }
 
 /**
@@ -82,13 +82,13 @@ export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): b
 
 /** User-facing messages about the match. The first states how many weights were loaded from `source`. */
 export function matchMessages(fit: WeightMatch, source: string): string[] {
-  const { matched, missing, missingFrozen, unused, passedOver } = fit;
+  const { matched, missing, missingFrozen, unused, checkpoint } = fit;
   const total = matched.length + missing.length;
   const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
     `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(source)}`,
-    ...(passedOver === undefined ? [] : [passedOver]),
+    ...(checkpoint?.passedOver ? [`they are those of step ${checkpoint.step}, because ${checkpoint.passedOver}`] : []),
     ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
     ...(missingFrozen.length === 0
       ? []

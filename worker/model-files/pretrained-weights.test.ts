@@ -49,6 +49,7 @@ describe('weights of an earlier job', () => {
     const layout = { tensors: [tensor('head/bias', 0)] };
     const match = await matchPretrainedWeights({ source: 'job:base', context }, layout, model);
     await rm(damaged);
+    assert.equal(match.checkpoint?.step, 10);
     assert.match(matchMessages(match, 'job:base')[1]!, /those of step 10, because \S+step-11.safetensors is unusable/);
   });
 

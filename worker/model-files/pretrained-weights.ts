@@ -43,35 +43,35 @@ export async function matchPretrainedWeights(
     const stateDict = await openStateDict(pretrained.source, onProgress, readsParts);
     return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
   }
-  let passedOver: string | undefined;
-  const file = await loadPretrainedWeights(source, context, (message) => (passedOver = message));
+  let checkpoint: WeightMatch['checkpoint'];
+  const file = await loadPretrainedWeights(source, context, (chosen) => (checkpoint = chosen));
   // Those of an earlier job's checkpoint may be quantized already.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return {
     ...(await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file))),
-    ...(passedOver !== undefined && { passedOver }),
+    ...(checkpoint && { checkpoint }),
   };
 }
 
 /**
  * Opens the weights of an `initialWeights` source. Throws ProgramError if that fails.
- * @param onPassedOver told if the weights of a job are not those of its last checkpoint
+ * @param onCheckpoint told which checkpoint of a job is used
  */
 export async function loadPretrainedWeights(
   source: string,
   context: WeightSourceContext,
-  onPassedOver?: (message: string) => void,
+  onCheckpoint?: (checkpoint: WeightMatch['checkpoint']) => void,
 ): Promise<ModelTensor[]> {
   const job = jobIn(source);
   return job === undefined
     ? await readWeights(source, context.program)
-    : await weightsOfJob(job, context, onPassedOver);
+    : await weightsOfJob(job, context, onCheckpoint);
 }
 
 async function weightsOfJob(
   name: string,
   { checkpoints: directory, job: current }: WeightSourceContext,
-  onPassedOver?: (message: string) => void,
+  onCheckpoint?: (checkpoint: WeightMatch['checkpoint']) => void,
 ): Promise<ModelTensor[]> {
   const job = await earlierJob(directory, { ...current, name }, defaultStorage);
   const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
@@ -79,7 +79,7 @@ async function weightsOfJob(
   for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     try {
       const { model, step } = await readModel(path, defaultStorage);
-      if (problems.length > 0) onPassedOver?.(`they are those of step ${step}, because ${problems[0]}`);
+      onCheckpoint?.({ step, passedOver: problems[0] });
       return model.layers.weights.flatMap((weight) => model.tensors.get(weight.name) ?? []);
     } catch (error) {
       if (error instanceof StorageError && error.code !== 'unusable') throw error;

@@ -43,9 +43,14 @@ export async function initializeWeights(
   }
   const receivers = source !== undefined && hasShardedWeights(state) ? shards?.receivers : undefined;
   const initialWeights = source === undefined ? undefined : { source, context: places, receivers };
-  const { match } = await compute.initialize({ state, initialWeights });
+  const { match, checkpointStep = '' } = await compute.initialize({ state, initialWeights });
   // Until then, the other ranks still write to `state`.
-  if (receivers !== undefined) await shards?.allGather('initialized', '');
+  const steps = new Set(receivers && (await shards?.allGather('initialized', String(checkpointStep))));
+  if (steps.size > 1) {
+    const problem = `the ranks read initialWeights (${source}) from the checkpoints of steps ${[...steps].join(' and ')}`;
+    const message = `${problem}, because that job is still writing them; start this job once it has finished or is suspended`;
+    throw new WorkerError({ class: 'configuration', reason: 'InitialWeightsChanged', message });
+  }
   if (match !== undefined && rank === 0) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
   return match?.messages;
 }

@@ -26,6 +26,8 @@ export interface Initialized {
   kind: 'initialized';
   /** How the program's `initialWeights` match the model. */
   match?: { messages: string[]; isPoor: boolean };
+  /** Set if they come from a checkpoint of another job. */
+  checkpointStep?: number | undefined;
 }
 
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
@@ -58,7 +60,8 @@ export async function initialize(
     throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
   await initializeState(initializers, state, fit.matched);
-  return { kind: 'initialized', match: { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) } };
+  const match = { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) };
+  return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
 }
 
 /** Without `receivers`, this rank reads everything. */
