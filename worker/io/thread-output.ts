@@ -20,7 +20,7 @@ export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
 }
 
 /** The main thread makes a pipe non-blocking. If nothing reads it any more, the output is dropped, as by `console`. */
-function writeAll(fd: number, bytes: Buffer): void {
+export function writeAll(fd: number, bytes: Buffer): void {
   for (let written = 0; written < bytes.length; ) {
     try {
       written += writeSync(fd, bytes, written);

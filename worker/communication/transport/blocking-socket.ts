@@ -1,5 +1,3 @@
-import { readvSync, writevSync } from 'node:fs';
-import { ConnectionClosedError, type Stream } from './stream.ts';
 /**
  * Blocking I/O on node:net sockets, for worker threads.
  *
@@ -14,8 +12,10 @@ import { ConnectionClosedError, type Stream } from './stream.ts';
 
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
+import { readvSync, writevSync } from 'node:fs';
 import { createServer, type Server, type Socket } from 'node:net';
 import { loopbackAddress } from '@hayate/crds/ip-families.ts';
+import { ConnectionClosedError, type Stream } from './stream.ts';
 
 interface StreamHandle {
   fd: number;

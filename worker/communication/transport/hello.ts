@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+
 /** The first message of every connection. See handshake.ts. */
 export interface Hello {
   /** See {@link fenceHash}. */

@@ -1,5 +1,6 @@
-import { appendFileSync, closeSync, openSync, readSync, rmSync, writeFileSync, writeSync } from 'node:fs';
+import { appendFileSync, closeSync, openSync, readSync, rmSync, writeFileSync } from 'node:fs';
 import { StringDecoder } from 'node:string_decoder';
+import { writeAll } from '../../io/thread-output.ts';
 
 /** NCCL's variables, from the environment and its configuration files. */
 export type NcclSettings = Readonly<Record<string, string | undefined>>;
@@ -85,30 +86,21 @@ export class NcclLog {
   }
 }
 
-/** Returns a writer for the user's NCCL_DEBUG_FILE. Like NCCL, it falls back to stdout. */
+/**
+ * Returns a writer for the user's NCCL_DEBUG_FILE. Like NCCL, it falls back to stdout. It is synchronous, because the
+ * process may be exiting.
+ */
 export function userLogWriter(user: NcclSettings, host: string, pid: number): (text: string) => void {
   const fields: Record<string, string> = { '%h': host.split('.')[0]!, '%p': String(pid), '%%': '%' };
   const file = user['NCCL_DEBUG_FILE']?.replaceAll(/%[hp%]/g, (field) => fields[field]!);
   let isFirst = true;
   return (text) => {
     try {
-      if (!file) return writeToStdout(text);
+      if (!file) return writeAll(1, Buffer.from(text));
       (isFirst ? writeFileSync : appendFileSync)(file, text);
       isFirst = false;
     } catch {
-      writeToStdout(text);
+      writeAll(1, Buffer.from(text));
     }
   };
-}
-
-/** Writes synchronously, because the process may be exiting. A pipe may be nonblocking and full. */
-function writeToStdout(text: string): void {
-  for (let rest = Buffer.from(text); rest.length > 0; ) {
-    try {
-      rest = rest.subarray(writeSync(1, rest));
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return;
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
-    }
-  }
 }

@@ -1,4 +1,5 @@
 import { Event } from './generated/event.ts';
+
 /**
  * Frames `data` as a record of a TFRecord file: its length, a checksum of the length, the data, and a checksum of the
  * data. Source: https://www.tensorflow.org/tutorials/load_data/tfrecord#tfrecords_format_details
