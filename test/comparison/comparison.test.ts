@@ -49,13 +49,17 @@ const knownBugs: Readonly<Record<string, TestCase>> = {
     layer('upSampling2d'),
     layer('globalMaxPooling2d'),
   ),
-  'normalization without scale and center': training(
-    [4],
-    layer('dense', { units: 3 }),
-    layer('batchNormalization', { scale: false }),
-    layer('layerNormalization', { scale: false, center: false }),
-    layer('batchNormalization', { center: false, axis: 1 }),
-  ),
+  'normalization without scale and center': {
+    ...training(
+      [4],
+      layer('dense', { units: 3 }),
+      layer('batchNormalization', { scale: false }),
+      layer('layerNormalization', { scale: false, center: false }),
+      layer('batchNormalization', { center: false, axis: 1 }),
+    ),
+    // Two samples normalize to ±1, so their gradients would be mostly rounding error, which depends on the CPU model.
+    batchSize: 8,
+  },
   'a recurrent layer with one time step': training(
     [1, 2],
     layer('gru', { units: 2, returnSequences: true }),

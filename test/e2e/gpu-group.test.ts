@@ -176,7 +176,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
     if (isDryRun) skipTest(this, 'the CPU plugin has no memory limit');
     const [only] = rig.start({
       ...onGpus,
-      program: programNamed('wide'),
+      program: programNamed('large-activations'),
       worldSize: 1,
       globalBatchSize: 4096,
       everySteps: 1,

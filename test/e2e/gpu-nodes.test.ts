@@ -9,6 +9,7 @@ import {
   isDryRun,
   long,
   onGpus,
+  onNode,
   otherRig,
   restartMps,
   rig,
@@ -38,8 +39,8 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
       }) as const;
     const job = () => {
       const env = { ...single().env, CUDA_VISIBLE_DEVICES: '0,0' };
-      const envByWorker = ['a', 'b'].map((node) => ({
-        NCCL_HOSTID: node,
+      const envByWorker = [0, 1].map((node) => ({
+        ...onNode(node),
         NCCL_SOCKET_IFNAME: 'lo',
         NCCL_NET: 'Socket',
       }));
@@ -53,7 +54,8 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
       const victim = attempt % 4;
       process.kill(rankPids(workers[victim >> 1]!)[victim % 2]!, 'SIGKILL');
       const other = await workers[1 - (victim >> 1)]!.ended;
-      assert.deepEqual([other.code, other.termination?.blamedRank], [10, victim], outputs(workers));
+      // The victim's neighbor shares its MPS server, so its GPU may fault, which it can report first.
+      assert.deepEqual([other.code, other.termination!.blamedRank! >> 1], [10, victim >> 1], outputs(workers));
       await workers[victim >> 1]!.ended;
       await restartMps();
     }
@@ -76,7 +78,7 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
       const [cut, repair] = isDryRun
         ? ['tc qdisc add dev lo root pfifo limit 0', 'tc qdisc del dev lo root']
         : [`ip ${address.replace('add 1', 'del 1')}`, `ip ${address}`];
-      const envByWorker = ['a', 'b'].map((node) => ({ NCCL_HOSTID: node, NCCL_SOCKET_IFNAME: '=fabric' }));
+      const envByWorker = [0, 1].map((node) => ({ ...onNode(node), NCCL_SOCKET_IFNAME: '=fabric' }));
       const limits = { timeoutSeconds: 8, heartbeatTimeoutSeconds: 8 };
       const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 4, envByWorker };
       const workers = rig.start({ ...job, steps: long.steps!, parameters: long.parameters! });

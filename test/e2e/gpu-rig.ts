@@ -26,14 +26,19 @@ export const connecting = isDryRun ? /built the model/ : /connecting the GPUs/;
 
 export let rig: WorkerRig;
 export let otherRig: WorkerRig;
-let mps: Mps | undefined;
+/** Killing a client of an MPS server faults the GPU work of its other clients, so each emulated node has a server. */
+let servers: (Mps | undefined)[] = [];
+const stopMps = () => Promise.all(servers.splice(0).map(async (server) => await server?.stop()));
 
 /** New MPS clients can hang after a client was killed. */
 export async function restartMps(): Promise<void> {
-  await mps?.stop();
-  mps = isDryRun ? undefined : await startMps(env);
-  Object.assign(onGpus.env, mps?.environment);
+  await stopMps();
+  servers = isDryRun ? [] : [await startMps(env), await startMps(env)];
+  Object.assign(onGpus.env, servers[0]?.environment);
 }
+
+/** The variables that put a worker on emulated node 0 or 1. They change with {@link restartMps}. */
+export const onNode = (node: number) => ({ NCCL_HOSTID: `node${node}`, ...servers[node]?.environment });
 
 /** Adds the hooks of a suite whose ranks all share one GPU. */
 export function shareOneGpu(suite: Mocha.Suite): void {
@@ -49,8 +54,7 @@ export function shareOneGpu(suite: Mocha.Suite): void {
   });
   afterEach(async () => {
     await Promise.all([rig.close(), otherRig.close()]);
-    await mps?.stop();
-    mps = undefined;
+    await stopMps();
   });
 }
 

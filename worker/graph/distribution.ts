@@ -16,7 +16,10 @@ export function distributionOf(sample: Float32Array, seed: number): RandomInput[
   if (uniform !== undefined) return { kind: 'uniform', min: uniform.offset, max: uniform.offset + uniform.factor };
   if (sample.length <= 2) {
     const problem = 'the model samples a tensor of only one or two values, whose distribution cannot be inferred';
-    throw new GraphError('unsupported', `${problem}; use a larger batch, or scale the result of tf.randomNormal(shape)`);
+    throw new GraphError(
+      'unsupported',
+      `${problem}; use a larger batch, or scale the result of tf.randomNormal(shape)`,
+    );
   }
   throw new GraphError(
     'unsupported',

@@ -134,9 +134,10 @@ export class Member {
   }
 
   /** Sends this rank's calibration result. Resolves to the merged constants. */
-  async shareConstants(value: LinkConstants): Promise<LinkConstants> {
+  async shareConstants({ allReduceTimes, ...value }: LinkConstants): Promise<LinkConstants> {
     this.#link?.send({ $case: 'constants', value });
-    return await this.orEnd(this.#constants.promise);
+    // GPU ranks have already agreed on their table of times, through NCCL.
+    return { ...(await this.orEnd(this.#constants.promise)), ...(allReduceTimes && { allReduceTimes }) };
   }
 
   /** Sends this rank's plan and state digests. Resolves once the plans of all ranks match. */

@@ -315,6 +315,17 @@ describe('membership over gRPC', () => {
     assert.match(size.message, /rank 3 of 4 does not fit a group of 3/);
   });
 
+  it('keeps the table of times that GPU ranks have measured with NCCL', async () => {
+    const { coordinator } = await listen();
+    const members = group(coordinator);
+    await Promise.all(await meet(members));
+    const allReduceTimes = [{ bytes: 4096, seconds: 1e-5 }];
+    for (const agreed of await Promise.all(
+      members.map((m) => m.member.shareConstants({ ...constants, allReduceTimes })),
+    ))
+      assert.deepEqual(agreed.allReduceTimes, allReduceTimes);
+  });
+
   it('names the rank and the part whose plan differs', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);

@@ -80,8 +80,7 @@ export async function rendezvous(
   retained.buffer = undefined;
   const { saver, shards } = await openStorage(buffer);
   const { built, constants: measured } = await backend.connect(ranks);
-  // GPU ranks have already agreed on their table of times, through NCCL.
-  const constants = { ...measured, ...(await member.shareConstants(measured)) };
+  const constants = await member.shareConstants(measured);
   const { order, algorithm } = config.communication;
   const { buckets, awaitsAll } = built;
   const { worldSize, processesPerWorker: ranksPerHost } = config;

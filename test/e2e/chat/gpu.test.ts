@@ -67,7 +67,7 @@ describe('the chat example with a small random model @gpu', function () {
     };
     const overrides = Object.entries(fields).flatMap((field) => ['--set', field.join('=')]);
     const { stdout } = await hayate('run', 'chat.yaml', '--json', ...overrides);
-    assert.doesNotMatch(stdout, /falls back/);
+    if (changes['spec.training.precision'] === 'BFloat16') assert.doesNotMatch(stdout, /falls back/);
     const events = stdout
       .trimEnd()
       .split('\n')

@@ -51,8 +51,8 @@ export class Encoder {
   }
 
   /**
-   * The rows of a corpus for one example: two for a preference pair, whose labels start at the same token. The tokens of
-   * a classified text are followed by a place for its label.
+   * The rows of a corpus for one example: two for a preference pair, whose labels start at the same token. The tokens
+   * of a classified text are followed by a place for its label.
    */
   encodeExample(example: Example): Uint32Array[] {
     if (example.kind === 'classified') return [Uint32Array.from([...this.#tokenizer.encode(example.text), labelBit])];

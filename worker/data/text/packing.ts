@@ -169,8 +169,8 @@ const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(mo
 /**
  * The bin of each item. Fills one bin after the other with the items that fit best, that is, the longest that fit.
  *
- * That alone would leave the shortest items for the last bins, which reach `maxItems` while they are nearly empty. After
- * its first item, a bin therefore takes such short ones, but keeps its last place for the best fit.
+ * That alone would leave the shortest items for the last bins, which reach `maxItems` while they are nearly empty.
+ * After its first item, a bin therefore takes such short ones, but keeps its last place for the best fit.
  */
 function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);

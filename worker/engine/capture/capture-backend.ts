@@ -18,7 +18,7 @@ export interface Recorder {
   read(dataId: tf.DataId): HostData;
 }
 
-/** Kernels that only allocate their outputs. Attention has no WASM kernel, and that of SplitV loops even in a dry run. */
+/** Kernels that only allocate their outputs. Attention has no WASM kernel, and SplitV's loops even in a dry run. */
 const shapeKernels: Kernels = {
   Attention: (device, { q }: Inputs<'q'>) => {
     const [batchSize, queries, heads] = q.shape as [number, number, number];

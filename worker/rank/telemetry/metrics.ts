@@ -213,7 +213,7 @@ function scrapedMetrics({ bytesByCollective, memory, compilation, network }: Met
   ];
 }
 
-/** On Linux, Node reads the RSS from /proc. If /proc is not mounted, this metric is omitted and the others are served. */
+/** On Linux, Node reads the RSS from /proc. Without /proc, this metric is omitted and the others are served. */
 function residentBytes(): Sample {
   try {
     return process.memoryUsage.rss();

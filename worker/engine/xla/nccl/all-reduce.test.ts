@@ -245,6 +245,15 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     await expectFailure(ranks[0]!, await prepare(planOf(2)), 'allReduceTimeout');
   });
 
+  for (const code of ['peerLost', 'allReduceTimeout']) {
+    it(`fails with ${code} while the driver waits for the collective in order to load a kernel`, async () => {
+      await connect(2, code === 'peerLost' ? 300_000 : 4000);
+      await expectReduced(await prepare(planOf(2)));
+      if (code === 'peerLost') await ranks[0]!.call('cancelAfter', 1000);
+      await assert.rejects(ranks[0]!.call('loadWhileStalled'), { code });
+    });
+  }
+
   it('fails if a rank never connects', async () => {
     const message = /^the ranks did not connect .* within 0.5 s; let workers reach/;
     await assert.rejects(connect(2, 500, 1), { code: 'allReduceTimeout', message });

@@ -14,6 +14,8 @@ using Lock = std::unique_lock<std::mutex>;
 constexpr std::chrono::milliseconds kWatchInterval{5};
 // Most NCCL calls finish within 300 µs, and sleeping adds 50 µs of latency, so spin first.
 constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
+// A thread that has not checked for cancellation for this long is taken to be blocked.
+constexpr std::chrono::milliseconds kBlockedDuration{250};
 
 }  // namespace
 
@@ -26,6 +28,7 @@ Communicator::Communicator(const nccl::Library& nccl, const Membership& membersh
       thread_([this] { Run(); }) {
   Lock lock(mutex_);
   changed_.wait(lock, [this] { return is_connected_ || failure_.has_value(); });
+  watchdog_ = std::thread([this] { WatchThread(); });
 }
 
 Communicator::~Communicator() {
@@ -35,6 +38,7 @@ Communicator::~Communicator() {
   }
   changed_.notify_all();
   thread_.join();
+  watchdog_.join();
 }
 
 void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compute) {
@@ -86,6 +90,7 @@ void Communicator::Run() {
     {
       const Lock lock(mutex_);
       is_connected_ = true;
+      checked_ = Clock::now();
     }
     changed_.notify_all();
     while (true) {
@@ -93,7 +98,29 @@ void Communicator::Run() {
       if (const std::optional<Queued> queued = Next()) Enqueue(*queued);
     }
   } catch (const Failure& failure) {
+    Fail(failure);
+  }
+}
+
+// While XLA loads a kernel, the driver waits for all running kernels, and blocks the calls of other threads. A
+// collective whose peer is lost runs until it is aborted, so the thread of Run would never get to abort it.
+void Communicator::WatchThread() {
+  Lock lock(mutex_);
+  while (!failure_.has_value()) {
+    const auto blocked = Clock::now() - checked_;
+    const bool is_cancelled = blocked > kBlockedDuration && (*membership_.cancelled != 0 || is_closed_);
+    lock.unlock();
+    if (is_cancelled) return Fail(Failure(Code::kCancelled, "the operation was cancelled"));
+    if (blocked > membership_.timeout) return Fail(Failure(Code::kDeadlineExceeded, "the all-reduce did not complete"));
+    std::this_thread::sleep_for(kWatchInterval);
+    lock.lock();
+  }
+}
+
+void Communicator::Fail(const Failure& failure) {
+  {
     const Lock lock(mutex_);
+    if (failure_.has_value()) return;
     failure_.emplace(failure);
   }
   changed_.notify_all();
@@ -164,12 +191,14 @@ void Communicator::Call(const Launch& launch) {
   char* const shard = all + membership_.rank % membership_.shards * shard_elements * nccl::BytesOf(type);
   const nccl::Communicator world = communicator_, group = shard_group_ != nullptr ? shard_group_ : world;
   const cuda::Stream stream = stream_.get();
+  ThrowIfFailed();
   switch (launch.collective) {
     case Collective::kAllReduce:
       return Await(world, nccl_.all_reduce(all, all, launch.elements, type, nccl::kSum, world, stream));
     case Collective::kReduceScatter:
       Await(group, nccl_.reduce_scatter(all, shard, shard_elements, type, nccl::kSum, group, stream));
       if (replica_group_ == nullptr) return;
+      ThrowIfFailed();
       return Await(replica_group_,
                    nccl_.all_reduce(shard, shard, shard_elements, type, nccl::kSum, replica_group_, stream));
     case Collective::kAllGather:
@@ -189,16 +218,24 @@ void Communicator::Await(nccl::Communicator communicator, nccl::Result result) {
       std::this_thread::yield();
     else
       std::this_thread::sleep_for(kSleepDuration);
-    nccl_.state(communicator, &result);
+    result = StateOf(communicator);
   }
   if (result != nccl::kSuccess) throw nccl::FailureOf(nccl_, result);
+}
+
+nccl::Result Communicator::StateOf(nccl::Communicator communicator) {
+  // An abort frees the communicator.
+  const Lock lock(mutex_);
+  if (failure_.has_value()) throw Failure(*failure_);
+  nccl::Result state = nccl::kSuccess;
+  nccl_.state(communicator, &state);
+  return state;
 }
 
 void Communicator::Watch() {
   ThrowIfCancelled();
   for (const nccl::Communicator communicator : {communicator_, shard_group_, replica_group_}) {
-    nccl::Result state = nccl::kSuccess;
-    if (communicator != nullptr) nccl_.state(communicator, &state);
+    const nccl::Result state = communicator == nullptr ? nccl::kSuccess : StateOf(communicator);
     if (state != nccl::kInProgress) Await(communicator, state);
   }
   if (marked_ && events_.IsComplete(marker_)) marked_.reset();
@@ -211,6 +248,7 @@ void Communicator::Watch() {
 void Communicator::ThrowIfCancelled() {
   if (*membership_.cancelled != 0) throw Failure(Code::kCancelled, "the operation was cancelled");
   const Lock lock(mutex_);
+  checked_ = Clock::now();
   if (is_closed_) throw Failure(Code::kCancelled, "the communicator was closed");
 }
 

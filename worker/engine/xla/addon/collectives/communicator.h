@@ -1,5 +1,6 @@
-// An NCCL communicator, its stream, and the only thread that uses them. The thread enqueues collectives in the order of
-// their launch. It is also the watchdog: if a rank is lost, it aborts all pending GPU waits.
+// An NCCL communicator, its stream, and the thread that uses them. The thread enqueues collectives in the order of
+// their launch. If a rank is lost, it aborts all pending GPU waits, or a second thread does if the driver blocks the
+// first.
 #pragma once
 
 #include <chrono>
@@ -81,7 +82,12 @@ class Communicator {
   void Call(const Launch& launch);
   // Connects the ranks that pass the same color.
   void Split(int color, nccl::Communicator* child);
+  // Records the first failure, and aborts the communicators.
+  void Fail(const Failure& failure);
   void Abort();
+  // Fails if the thread of Run cannot, because it is blocked in the driver.
+  void WatchThread();
+  nccl::Result StateOf(nccl::Communicator communicator);
   // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
   void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
@@ -100,6 +106,8 @@ class Communicator {
   std::deque<Queued> queue_;
   bool is_connected_ = false, is_closed_ = false;
   std::optional<Failure> failure_;
+  // When the thread of Run last checked for cancellation.
+  Clock::time_point checked_;
 
   GpuPriorityStream stream_;
   nccl::Communicator communicator_ = nullptr;
@@ -110,7 +118,7 @@ class Communicator {
   std::optional<Clock::time_point> marked_;
   bool has_unmarked_work_ = false;
 
-  std::thread thread_;
+  std::thread thread_, watchdog_;
 };
 
 }  // namespace hayate

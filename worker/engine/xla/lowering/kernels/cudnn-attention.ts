@@ -35,7 +35,7 @@ export function cudnnProblem(
   return sizeOf(q, 1) === 1 || sizeOf(k, 1) === 1 ? 'it needs more than one query and key' : undefined;
 }
 
-/** Offsets are 32-bit. With them, cuDNN's deterministic backward pass may store T² scores for each of B · M documents. */
+/** Offsets are 32-bit. With them, cuDNN's deterministic backward pass may store T² scores for each document. */
 export function takesOffsets({ q }: Inputs<'q'>, { computeCapability, deterministic }: Target): boolean {
   return computeCapability >= 9 && !deterministic && elementsOf(q.shape) < 2 ** 31;
 }

@@ -3,10 +3,12 @@ import { tensorBytes } from '../../../computation.ts';
 import type { Handle } from '../../../tensor.ts';
 import type { BufferId, DeviceBuffer, Executable, PjrtClient } from '../../pjrt/client.ts';
 
-/** Writes and reads all-reduce buffers in the order of the compute stream. Only `read` blocks. */
+/** Writes and reads all-reduce buffers in the order of the compute stream. Only `write` does not block. */
 export interface BufferAccess {
   write(handle: Handle, bytes: Uint8Array): void;
   read(handle: Handle): Uint8Array;
+  /** Like the first execution of an executable. */
+  loadKernel(): void;
 }
 
 /** Writes by donation, like a backward segment. */
@@ -34,14 +36,19 @@ export function accessThroughXla(client: PjrtClient): BufferAccess {
       client.destroy(snapshot);
       return bytes;
     },
+    loadKernel() {
+      const text = `func.func @main() -> tensor<999xi32> { %0 = stablehlo.iota dim = 0 : tensor<999xi32> return %0 : tensor<999xi32> }`;
+      for (const id of client.execute(client.compileSync(text, {}), [])) client.destroy(id);
+    },
   };
 }
 
 /** `client` is the CPU plugin, whose executions know nothing of the emulator's streams. */
 export function accessThroughEmulator(client: PjrtClient, library: string): BufferAccess {
   type Copy = (address: number, bytes: Uint8Array) => void;
-  const emulator = createRequire(import.meta.url)(library) as { write: Copy; read: Copy };
+  const emulator = createRequire(import.meta.url)(library) as { write: Copy; read: Copy; loadKernel: () => void };
   return {
+    loadKernel: emulator.loadKernel,
     write: ({ buffer }, bytes) => emulator.write(client.addressOf((buffer as DeviceBuffer).id), bytes),
     read({ buffer }) {
       const bytes = new Uint8Array(tensorBytes(buffer as DeviceBuffer));

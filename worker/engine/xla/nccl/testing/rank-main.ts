@@ -77,6 +77,14 @@ const commands = {
     }
     return [...allReduce.awaitOnHost(buckets.length)];
   },
+  /** Loads a kernel during a collective that no other rank starts. */
+  loadWhileStalled() {
+    allReduce.start({ bucket: 0, first: 0, elements: 1 }, gradients);
+    allReduce.join(0);
+    access.loadKernel();
+    access.read(gradients);
+    allReduce.check();
+  },
   broadcast(arrays: Uint8Array[]) {
     allReduce.broadcast(arrays);
     return arrays;

@@ -83,6 +83,7 @@ int cuEventDestroy_v2(cuda::Event event) {
   return 0;
 }
 int cuEventRecord(cuda::Event event, cuda::Stream stream) {
+  AwaitLoading();
   const Turn alone(turn);
   const auto happened = EventOf(event)->last = std::make_shared<bool>(false);
   const auto when = EventOf(event)->when = std::make_shared<double>(0);
@@ -90,6 +91,7 @@ int cuEventRecord(cuda::Event event, cuda::Stream stream) {
   return 0;
 }
 int cuEventQuery(cuda::Event event) {
+  AwaitLoading();
   const Turn alone(turn);
   PassTime();
   return *EventOf(event)->last ? 0 : cuda::kNotReady;

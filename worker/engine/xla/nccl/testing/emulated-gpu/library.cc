@@ -26,10 +26,13 @@ napi_value Copy(napi_env env, napi_callback_info info) {
   return nullptr;
 }
 
+napi_value LoadKernel(napi_env, napi_callback_info) { return emulated::LoadKernel(), nullptr; }
+
 }  // namespace
 
 NAPI_MODULE_INIT() {
-  const napi_property_descriptor functions[] = {{"write", nullptr, Copy<true>}, {"read", nullptr, Copy<false>}};
+  const napi_property_descriptor functions[] = {
+      {"write", nullptr, Copy<true>}, {"read", nullptr, Copy<false>}, {"loadKernel", nullptr, LoadKernel}};
   napi_define_properties(env, exports, std::size(functions), functions);
   return exports;
 }

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <algorithm>
+#include <atomic>
 #include <cstdint>
 #include <cstdlib>
 #include <cstring>
@@ -79,6 +80,19 @@ void AdvanceUntil(Condition is_true) {
     }
     std::this_thread::sleep_for(std::chrono::microseconds(50));
   }
+}
+
+// Like CUDA, loading a kernel waits for all running work, and blocks the event calls of other threads meanwhile.
+inline std::atomic<bool> is_loading = false;
+
+inline void LoadKernel() {
+  is_loading = true;
+  AdvanceUntil([] { return std::ranges::all_of(streams, [](const Stream* stream) { return stream->ops.empty(); }); });
+  is_loading = false;
+}
+
+inline void AwaitLoading() {
+  while (is_loading) std::this_thread::sleep_for(std::chrono::microseconds(50));
 }
 
 // Sometimes does a little work.
