@@ -187,8 +187,8 @@ export function translateError(
       const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`
-        : 'look at the logs of all ranks and at the network between their nodes, or raise communication.timeoutSeconds if their steps take that long';
-      return new AllReduceError('allReduceTimeout', `${message} within ${seconds} s on rank ${rank}; ${advice}`, {
+        : `rank ${rank} waited for the others, so look at their logs and at the network between their nodes, or raise communication.timeoutSeconds if their steps take that long`;
+      return new AllReduceError('allReduceTimeout', `${message} within ${seconds} s; ${advice}`, {
         cause: error,
       });
     }
