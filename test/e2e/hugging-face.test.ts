@@ -33,8 +33,8 @@ describe('the SmolLM2 example', function () {
     const { phase, ranks } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '');
     assert.deepEqual([phase, ranks.length], ['Succeeded', 2]);
     const page = read('.hayate/volume/checkpoints/models/default/smollm2/index.html');
-    assert.match(stdout, /"event":"data".*training data: 64 rows/);
-    assert.match(page, /training data: 64 rows \(prompt-completion\): \d+ kept.*% padding/);
+    assert.match(stdout, /"event":"data".*training data: 65 rows/);
+    assert.match(page, /training data: 65 rows \(prompt-completion\): \d+ kept.*% padding/);
     assert.match(page, /Before training.*After step \d+/);
     assert.match(page, /base model<.dt><dd>\w+.SmolLM2-135M at commit \w{40}<.*commands.jsonl<.*peak: 0\.00/s);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];
@@ -48,7 +48,7 @@ describe('the SmolLM2 example', function () {
     // With one token for each character, rows exceed the length.
     assert.match(
       (await hayate('validate', 'smollm2.yaml')).stdout,
-      /⟦kube.*warning: training data: \d+ of 64 rows were cut/s,
+      /⟦kube.*warning: training data: \d+ of 65 rows were cut/s,
     );
     assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json']);
     assert.ok((await train()) < 1);
