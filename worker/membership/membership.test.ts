@@ -112,11 +112,11 @@ describe('membership over gRPC', () => {
     );
   }
 
+  const allReduceTimes = [{ bytes: 4096, seconds: 1e-5 }];
   async function start(members: ReturnType<typeof group>) {
     const tables = await Promise.all(await meet(members));
-    const agreed = await Promise.all(
-      members.map((m, rank) => m.member.shareConstants({ ...constants, alphaSeconds: rank + 1 })),
-    );
+    const measuredBy = (rank: number) => ({ ...constants, alphaSeconds: rank + 1, allReduceTimes });
+    const agreed = await Promise.all(members.map((m, rank) => m.member.shareConstants(measuredBy(rank))));
     const starts = await Promise.all(members.map((m) => m.member.ready(ready)));
     return { tables, agreed, starts };
   }
@@ -138,7 +138,7 @@ describe('membership over gRPC', () => {
       assert.equal(JSON.stringify(table.map(({ port }) => port)), '[7000,7001,7002]');
       assert.deepEqual([...(table[0]?.uniqueId ?? [])], uniqueId);
     }
-    const merged = { ...constants, alphaSeconds: 3, localBetaSecondsPerByte: undefined };
+    const merged = { ...constants, alphaSeconds: 3, allReduceTimes, localBetaSecondsPerByte: undefined };
     for (const c of agreed) assert.deepEqual({ ...c, localBetaSecondsPerByte: undefined }, merged);
     for (const s of starts)
       assert.deepEqual(s, { step: 3, stateDigest: 'dd', fetching: [], finished: false, metadata });
@@ -313,17 +313,6 @@ describe('membership over gRPC', () => {
     assert.match(version.message, /version 99/);
     const size = await rejection(member(coordinator, 3, { worldSize: 4 }).member.join());
     assert.match(size.message, /rank 3 of 4 does not fit a group of 3/);
-  });
-
-  it('keeps the table of times that GPU ranks have measured with NCCL', async () => {
-    const { coordinator } = await listen();
-    const members = group(coordinator);
-    await Promise.all(await meet(members));
-    const allReduceTimes = [{ bytes: 4096, seconds: 1e-5 }];
-    for (const agreed of await Promise.all(
-      members.map((m) => m.member.shareConstants({ ...constants, allReduceTimes })),
-    ))
-      assert.deepEqual(agreed.allReduceTimes, allReduceTimes);
   });
 
   it('names the rank and the part whose plan differs', async () => {
