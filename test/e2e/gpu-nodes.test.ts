@@ -55,7 +55,9 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
       process.kill(rankPids(workers[victim >> 1]!)[victim % 2]!, 'SIGKILL');
       const other = await workers[1 - (victim >> 1)]!.ended;
       // The victim's neighbor shares its MPS server, so its GPU may fault, which it can report first.
-      assert.deepEqual([other.code, other.termination!.blamedRank! >> 1], [10, victim >> 1], outputs(workers));
+      const hasFaulted = /failed first \(deviceFailed\)/.test(other.termination?.message ?? '');
+      const blamed = hasFaulted ? victim ^ 1 : victim;
+      assert.deepEqual([other.code, other.termination?.blamedRank], [10, blamed], outputs(workers));
       await workers[victim >> 1]!.ended;
       await restartMps();
     }
