@@ -88,8 +88,7 @@ export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
   options: StepOptions,
-  { precision }: EngineSettings,
-  usesCollectives = false,
+  { device, precision }: EngineSettings,
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const {
@@ -105,7 +104,7 @@ export function segmentedStep(
   const accumulatesShards = shardsWeights(kind) && microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
-  const maxBucketBytes = bucketSizes?.maxBytes ?? (usesCollectives ? 2 ** 40 : defaultMaxBucketBytes);
+  const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
   const step = segmentTraining(captured, {

@@ -36,6 +36,6 @@ describe('predictMemory', () => {
       await predictMemory({ ...request, ranks: { worldSize: 2, order } }, gpu),
     ];
     assert.equal(two.baseBytes - one.baseBytes, 4 * one.parameters);
-    assert.ok(two.peakBytes - one.peakBytes >= 2 * 4 * one.parameters, 'a gradient buffer and a receive buffer');
+    assert.ok(two.peakBytes - one.peakBytes >= 4 * one.parameters, 'a gradient buffer');
   });
 });

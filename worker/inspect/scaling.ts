@@ -24,8 +24,6 @@ export interface ScalingRequest {
   settings: EngineSettings;
   /** Ranks on one host share a link. */
   ranksPerHost: number;
-  /** See `DeviceAllReduce.usesCollectives`. */
-  usesCollectives: boolean;
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
 }
 
@@ -58,7 +56,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     constants,
     ranksPerHost,
     ...schedule,
-    ...sizes[settings.device === 'gpu' && !input.usesCollectives ? 'sendReceive' : settings.device],
+    ...sizes[settings.device],
   };
   return {
     options,

@@ -25,7 +25,7 @@ interface ConnectResult {
 export interface Backend {
   readonly peerInfo: PeerInfo;
   /** Inputs to planAllReduce. */
-  readonly sizes: Pick<AllReduceInputs, 'device' | 'chunkBytes' | 'computeThreadBytes'>;
+  readonly sizes: Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>;
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   /** Prepares the all-reduce for the agreed plan. */
@@ -94,13 +94,13 @@ function openNccl(
   { compute, built, onNetwork, onWarning }: BackendOptions,
   device: DeviceHandshake,
 ): Backend {
-  if (device.usesCollectives && config.communication.algorithm !== 'Auto') {
+  if (config.communication.algorithm !== 'Auto') {
     const message = "NCCL's collectives choose their own algorithm; omit communication.algorithm or set it to Auto";
     throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
   }
   return {
     peerInfo: { ...device, port: 0, channels: 0 },
-    sizes: device.usesCollectives ? sizes.gpu : sizes.sendReceive,
+    sizes: sizes.gpu,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
       log.info(`${device.device}, ${device.library}: ${settings}; connecting the GPUs`);
@@ -118,7 +118,7 @@ function openNccl(
       return { constants, built };
     },
     open: async (plan, constants) => ({ kind: 'device', plan, constants }),
-    ...(device.usesCollectives && { broadcast: (tensors) => compute.broadcast(tensors) }),
+    broadcast: (tensors) => compute.broadcast(tensors),
     abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},
   };

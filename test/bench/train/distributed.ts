@@ -166,7 +166,7 @@ async function build(
     ranksPerHost,
     constants,
     ...schedule,
-    ...sizes[device === 'gpu' && !first.device?.usesCollectives ? 'sendReceive' : device],
+    ...sizes[device],
   });
   return { plan, constants, work, predictedPeakBytes };
 }

@@ -40,12 +40,9 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
 }
 
 /** Settings per device type. */
-export const sizes: Readonly<
-  Record<'cpu' | 'gpu' | 'sendReceive', Pick<AllReduceInputs, 'device' | 'chunkBytes' | 'computeThreadBytes'>>
-> = {
+export const sizes: Readonly<Record<'cpu' | 'gpu', Pick<AllReduceInputs, 'device' | 'computeThreadBytes'>>> = {
   cpu: { computeThreadBytes },
   gpu: { device: 'gpu' },
-  sendReceive: { chunkBytes: 2 ** 32 },
 };
 
 /** Plans the all-reduce. All ranks need the same plan, so it depends only on inputs agreed during rendezvous. */

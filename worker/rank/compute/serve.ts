@@ -204,7 +204,7 @@ class Compute {
 
   #broadcast({ tensors }: Start['state']): void {
     const { engine } = this.#requireBuilt().training.request;
-    deviceAllReduce(engine).broadcast?.(tensors.flatMap(({ data }) => byteChunks(data)));
+    deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
     this.#post({ kind: 'broadcastDone' });
   }
 
@@ -322,19 +322,15 @@ function initialWeightsOf({ model, request, initializers }: CompiledTraining): P
 }
 
 function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandshake {
-  const { device, usesCollectives } = allReduce;
-  // Ranks compare the library, so that they cannot mix the two kinds of all-reduce.
-  const library = usesCollectives ? `${allReduce.library} with collectives` : allReduce.library;
-  return { device, library, usesCollectives, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
+  const { device, library } = allReduce;
+  return { device, library, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
 }
 
 function openReducer(training: CompiledTraining, allReduce: GradientAllReduce, firstStep: number): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
   if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
-  const device = deviceAllReduce(engine);
-  device.prepare?.(allReduce.plan);
-  return new DeviceReducer(engine, device, allReduce.plan.buckets, device.usesCollectives ? allReduce : undefined);
+  return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce);
 }
 
 function deviceAllReduce({ name, allReduce }: Engine): DeviceAllReduce {

@@ -29,7 +29,6 @@ const watched = new Set<AllReduceWatchdog>();
 
 /** The NCCL {@link DeviceAllReduce} of ADR 32. A single rank needs neither NCCL nor {@link connect}. */
 export class NcclAllReduce implements DeviceAllReduce {
-  readonly usesCollectives = true;
   readonly device: string;
   readonly #client: AddonClient;
   readonly #native: NativeAllReduce;
