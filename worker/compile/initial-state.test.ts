@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { digestTensors } from '../checkpoint/digest.ts';
-import { allocateState, allTensors, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
+import { allocateState, allTensors, byteChunks, totalBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { hostFloat32 } from '../engine/engine.ts';
+import { initializeTensor } from '../engine/fill.ts';
+import { nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
+import { tf } from '../engine/tf.ts';
+import { initializationOf, quantizedWeight, withLargeWeights } from '../engine/tfjs/large-weights.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -54,6 +58,28 @@ describe('deferred initialization', function () {
       for (const state of shards) await initializeState({ tensors }, state);
       const joined = (at: number) => Float32Array.from(shards.flatMap((state) => [...state.tensors[at]!.data]));
       assert.deepEqual([...tensors.keys()].map(joined), expected);
+    }
+  });
+
+  it('quantizes a random matrix on the task pool, to the same words with any number of shards', async () => {
+    await tf.setBackend('cpu');
+    const shape = [301, 499];
+    const placeholder = await withLargeWeights('deferred', async () => {
+      const layer = tf.layers.dense({ units: shape[1]!, useBias: false });
+      layer.build([null, shape[0]!]);
+      return layer.getWeights()[0]!;
+    }).then((kernel) => kernel.dataSync<'float32'>());
+    const initialization = initializationOf(quantizedWeight(placeholder, shape));
+    assert.notEqual(typeof initialization, 'function', 'a function would run on the calling thread');
+    const tensors = [{ name: 'kernel', shape: nf4Shape(shape), initialization }];
+    const matrix = initializeTensor(new Float32Array(301 * 499), initializationOf(placeholder));
+    const expected = Buffer.from(quantizeNf4(matrix).buffer);
+    for (const count of [1, 2, 7, 64]) {
+      const shards = Array.from({ length: count }, (_, index) =>
+        allocateState({ tensors: [{ ...tensors[0]!, shard: { index, count } }] }),
+      );
+      for (const state of shards) await initializeState({ tensors }, state);
+      assert.ok(Buffer.concat(shards.flatMap((state) => byteChunks(state.tensors[0]!.data))).equals(expected));
     }
   });
 

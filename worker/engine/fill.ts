@@ -1,3 +1,4 @@
+import { nf4BlockSize, nf4Blocks, nf4WordsPerBlock, quantizeNf4 } from './nf4.ts';
 import { fillUniform, generator } from './random.ts';
 
 /** Uniform in mean ± scale, or normal with a standard deviation of `scale`, truncated at `limit` times that. */
@@ -7,8 +8,16 @@ export interface Distribution {
   limit?: number;
 }
 
-/** A constant or a seeded distribution. Any thread computes the same values from it. */
-export type Fill = number | (Distribution & { key: readonly [number, number] });
+type SeededDistribution = Distribution & { key: readonly [number, number] };
+
+/** The NF4 form of a matrix with this many elements, which `nf4` fills in the order `[outputs, inputs]`. */
+interface QuantizedFill {
+  nf4: Fill;
+  elements: number;
+}
+
+/** Any thread computes the same values from it. */
+export type Fill = number | SeededDistribution | QuantizedFill;
 
 /** The initial values of a tensor. */
 export type Initialization = Fill | (() => Float32Array);
@@ -18,6 +27,7 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
   if (typeof initialization === 'function') target.set(initialization().subarray(first, first + target.length));
   else if (initialization === 0) clear(target);
   else if (typeof initialization === 'number') target.fill(initialization);
+  else if ('nf4' in initialization) fillQuantized(initialization, target, first);
   else {
     const { mean, scale, limit, key } = initialization;
     if (limit === undefined) fillUniform({ key, min: mean - scale, width: 2 * scale }, target, first);
@@ -26,11 +36,34 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
   return target;
 }
 
+/** 256 KiB of floats, which stay in the cache between sampling and quantization. */
+const nf4BlocksPerChunk = 1024;
+
+/** Samples only the blocks whose maximum or codes are in `target`, one chunk at a time. */
+function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
+  const blocks = nf4Blocks([elements]);
+  const chunk = new Float32Array(nf4BlocksPerChunk * nf4BlockSize);
+  const end = first + target.length;
+  for (let block = 0; block < blocks; block += nf4BlocksPerChunk) {
+    const count = Math.min(nf4BlocksPerChunk, blocks - block);
+    const maxima = { from: 0, to: block, length: count };
+    const codes = { from: count, to: blocks + block * nf4WordsPerBlock, length: count * nf4WordsPerBlock };
+    const held = [maxima, codes].filter(({ to, length }) => to < end && to + length > first);
+    if (held.length === 0) continue;
+    const start = block * nf4BlockSize;
+    const packed = quantizeNf4(initializeTensor(chunk.subarray(0, elements - start), nf4, start));
+    for (const { from, to, length } of held) {
+      const words = packed.subarray(from, from + length);
+      target.set(words.subarray(Math.max(0, first - to), end - to), Math.max(0, to - first));
+    }
+  }
+}
+
 /** Rejected samples are replaced from a sequential generator, so each block of this many values has its own. */
 const normalBlock = 2 ** 14;
 
 function fillNormal(
-  { mean, scale, limit, key }: Required<Exclude<Fill, number>>,
+  { mean, scale, limit, key }: Required<SeededDistribution>,
   target: Float32Array,
   first: number,
 ): void {

@@ -11,7 +11,7 @@ import { elementsOf } from './tensor.ts';
  */
 
 export const nf4BlockSize = 64;
-const wordsPerBlock = nf4BlockSize / 8;
+export const nf4WordsPerBlock = nf4BlockSize / 8;
 
 /** The quantiles of the normal distribution, scaled to [−1, 1]. From appendix E of the paper. */
 export const nf4Levels = Float32Array.from([
@@ -24,7 +24,7 @@ const midpoints = nf4Levels.slice(1).map((level, at) => (level + nf4Levels[at]!)
 export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shape) / nf4BlockSize);
 
 /** The shape of a quantized matrix. It takes 4.5 bits per element. */
-export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + wordsPerBlock)];
+export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
 interface Kernel {
   memory: { buffer: ArrayBuffer };
@@ -47,7 +47,7 @@ export function quantizeNf4(values: Float32Array): Float32Array {
   const { buffer } = kernel.memory;
   const input = new Float32Array(buffer, 0, blocksPerCall * nf4BlockSize);
   const maxima = new Uint32Array(buffer, input.byteLength, blocksPerCall);
-  const codes = new Uint32Array(buffer, maxima.byteOffset + maxima.byteLength, blocksPerCall * wordsPerBlock);
+  const codes = new Uint32Array(buffer, maxima.byteOffset + maxima.byteLength, blocksPerCall * nf4WordsPerBlock);
   const midpointsAt = codes.byteOffset + codes.byteLength;
   new Float32Array(buffer, midpointsAt).set(midpoints);
 
@@ -59,7 +59,7 @@ export function quantizeNf4(values: Float32Array): Float32Array {
     input.fill(0, part.length).set(part);
     kernel.quantize(input.byteOffset, count, midpointsAt, maxima.byteOffset, codes.byteOffset);
     packed.set(maxima.subarray(0, count), first);
-    packed.set(codes.subarray(0, count * wordsPerBlock), blocks + first * wordsPerBlock);
+    packed.set(codes.subarray(0, count * nf4WordsPerBlock), blocks + first * nf4WordsPerBlock);
   }
   return new Float32Array(packed.buffer);
 }

@@ -21,11 +21,20 @@ export function initializationOf(data: Float32Array): Initialization {
   return placeholders.get(data) ?? (() => data);
 }
 
-/** A placeholder for the NF4 form of the matrix that has this data. */
+/**
+ * A placeholder for the NF4 form of the matrix that has this data. The elements of a fill are independent and equally
+ * distributed, so they are sampled in the order of NF4 instead of being transposed. A rank then samples only the blocks
+ * of its shard.
+ */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();
-  const matrix = () => initializeTensor(new Float32Array(elementsOf(shape)), initializationOf(data));
-  placeholders.set(placeholder, () => quantizeNf4(transposeMatrix(matrix(), shape[0]!)));
+  const matrix = initializationOf(data);
+  placeholders.set(
+    placeholder,
+    typeof matrix === 'function'
+      ? () => quantizeNf4(transposeMatrix(matrix(), shape[0]!))
+      : { nf4: matrix, elements: elementsOf(shape) },
+  );
   return placeholder;
 }
 
