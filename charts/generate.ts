@@ -7,6 +7,7 @@ import path from 'node:path';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { manifestSchema } from '@hayate/crds/schema/json-schema.ts';
 import { version } from '@hayate/crds/version.ts';
+import { reservedFields } from '@hayate/crds/workers.ts';
 import { permissions, schedulingPermissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
 import { dashboardJson } from '../deploy/dashboards/dashboard.ts';
@@ -42,6 +43,7 @@ const generated: Record<string, string> = {
   'charts/hayate/values.yaml': valuesYaml(),
   'charts/hayate/values.schema.json': `${JSON.stringify(valuesSchema(), null, 2)}\n`,
   'charts/hayate/generated/crd.yaml': yaml('crds/trainingjob.ts', trainingJobCrd().spec),
+  'charts/hayate/generated/reserved-fields.yaml': yaml('crds/workers.ts', reservedFields),
   'charts/hayate/generated/rules-jobs.yaml': yaml('operator/permissions.ts', policyRules(permissions, 'jobs')),
   'charts/hayate/generated/rules-scheduling.yaml': yaml(
     'operator/permissions.ts',

@@ -3,6 +3,19 @@ import { gpuForEachProcess, limits, noIdleGpus } from './accelerator.ts';
 import { type CelRule, type Rule, withRules } from './cel-rule.ts';
 import { volumeName, volumePath } from './checkpoint.ts';
 
+/** What the operator sets in a worker pod. The rules below and the chart's check of job defaults derive from it. */
+export const reservedFields = {
+  labels: [
+    ...['name', 'instance', 'component', 'managed-by'].map((name) => `app.kubernetes.io/${name}`),
+    ...['job', 'attempt', 'worker-index'].map((name) => `hayate.dev/${name}`),
+  ],
+  variablePrefix: 'HAYATE_',
+  ports: ['control', 'metrics'],
+  /** Fields of the pod and of the worker container, each with the values that a template may give it. */
+  pod: { hostname: [], subdomain: [], restartPolicy: ['Never'] },
+  worker: { readinessProbe: [], terminationMessagePath: ['/dev/termination-log'] },
+} as const;
+
 const environmentVariable = z.looseObject({
   name: z.string().min(1).max(256).describe('Name of the variable; names starting with HAYATE_ are reserved.'),
   value: z.string().max(32_768).optional(),
@@ -54,27 +67,27 @@ const podTemplate = z.looseObject({
         .optional(),
       hostname: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
       subdomain: reserved(z.string().max(63), 'Must not be set: the operator names the workers.'),
-      restartPolicy: z.enum(['Never']).optional().describe('Must be Never: the operator replaces failed pods.'),
+      restartPolicy: z
+        .enum(reservedFields.pod.restartPolicy)
+        .optional()
+        .describe('Must be Never: the operator replaces failed pods.'),
     })
     .optional(),
 });
 
 type Template = z.output<typeof podTemplate>;
 
-const ownLabels = [
-  ...['name', 'instance', 'component', 'managed-by'].map((name) => `app.kubernetes.io/${name}`),
-  ...['job', 'attempt', 'worker-index'].map((name) => `hayate.dev/${name}`),
-];
-const ownPorts = ['control', 'metrics'];
+const { labels: ownLabels, ports: ownPorts, variablePrefix } = reservedFields;
+const [terminationLog] = reservedFields.worker.terminationMessagePath;
 const noWorker = '!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0';
-const celList = (items: string[]) => `[${items.map((item) => `'${item}'`).join(', ')}]`;
+const celList = (items: readonly string[]) => `[${items.map((item) => `'${item}'`).join(', ')}]`;
 
 /** Rejects the settings that the operator would otherwise have to replace. */
 const templateRules: Rule<Template>[] = [
   {
-    rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))",
-    message: 'environment variables that start with HAYATE_ are reserved for the operator',
-    holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => name.startsWith('HAYATE_'))),
+    rule: `!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('${variablePrefix}')))`,
+    message: `environment variables that start with ${variablePrefix} are reserved for the operator`,
+    holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => name.startsWith(variablePrefix))),
   },
   {
     rule: `${noWorker} || !has(self.spec.containers[0].readinessProbe)`,
@@ -83,14 +96,14 @@ const templateRules: Rule<Template>[] = [
     holds: ({ spec }) => spec?.containers?.[0]?.readinessProbe === undefined,
   },
   {
-    rule: `${noWorker} || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '/dev/termination-log'`,
-    message: 'remove the terminationMessagePath of the first container: the worker writes to /dev/termination-log',
-    holds: ({ spec }) => [undefined, '/dev/termination-log'].includes(spec?.containers?.[0]?.terminationMessagePath),
+    rule: `${noWorker} || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '${terminationLog}'`,
+    message: `remove the terminationMessagePath of the first container: the worker writes to ${terminationLog}`,
+    holds: ({ spec }) => (spec?.containers?.[0]?.terminationMessagePath ?? terminationLog) === terminationLog,
   },
   {
     rule: `${noWorker} || !has(self.spec.containers[0].ports) || self.spec.containers[0].ports.all(p, !has(p.name) || !(p.name in ${celList(ownPorts)}))`,
     message: 'the port names control and metrics of the first container are reserved; see communication.port',
-    holds: ({ spec }) => !spec?.containers?.[0]?.ports?.some(({ name = '' }) => ownPorts.includes(name)),
+    holds: ({ spec }) => !spec?.containers?.[0]?.ports?.some(({ name = '' }) => ownPorts.some((port) => port === name)),
   },
   {
     rule: '!has(self.spec) || (!has(self.spec.hostname) && !has(self.spec.subdomain))',

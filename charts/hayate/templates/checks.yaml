@@ -21,28 +21,27 @@
 {{- end }}
 {{- end }}
 
-{{- /* The operator would refuse these too, but only once its pods start. The rules are those of crds/workers.ts. */}}
+{{- /* The operator would refuse these too, but only once its pods start. */}}
+{{- $own := .Files.Get "generated/reserved-fields.yaml" | fromYaml }}
 {{- $template := .Values.jobDefaults.template | default dict }}
 {{- $pod := $template.spec | default dict }}
 {{- $worker := $pod.containers | default list | first | default dict }}
 {{- $reserved := list }}
 {{- range $label, $_ := dig "metadata" "labels" dict $template }}
-{{- if regexMatch "^(app.kubernetes.io/(name|instance|component|managed-by)|hayate.dev/(job|attempt|worker-index))$" $label }}
-{{- $reserved = append $reserved (print "the label " $label) }}
-{{- end }}
+{{- if has $label $own.labels }}{{ $reserved = append $reserved (print "the label " $label) }}{{ end }}
 {{- end }}
 {{- range $pod.containers }}
 {{- range .env }}
-{{- if hasPrefix "HAYATE_" (.name | default "") }}{{ $reserved = append $reserved (print "the variable " .name) }}{{ end }}
+{{- if hasPrefix $own.variablePrefix (.name | default "") }}{{ $reserved = append $reserved (print "the variable " .name) }}{{ end }}
 {{- end }}
 {{- end }}
 {{- range $worker.ports }}
-{{- if has .name (list "control" "metrics") }}{{ $reserved = append $reserved (print "the port " .name) }}{{ end }}
+{{- if has .name $own.ports }}{{ $reserved = append $reserved (print "the port " .name) }}{{ end }}
 {{- end }}
-{{- $reserved = concat $reserved (keys (pick $pod "hostname" "subdomain") (pick $worker "readinessProbe") | sortAlpha) }}
-{{- if ne (dig "restartPolicy" "Never" $pod) "Never" }}{{ $reserved = append $reserved "restartPolicy" }}{{ end }}
-{{- if ne (dig "terminationMessagePath" "/dev/termination-log" $worker) "/dev/termination-log" }}
-{{- $reserved = append $reserved "terminationMessagePath" }}
+{{- range $kind, $object := dict "pod" $pod "worker" $worker }}
+{{- range $field, $allowed := get $own $kind }}
+{{- if and (hasKey $object $field) (not (has (get $object $field) $allowed)) }}{{ $reserved = append $reserved $field }}{{ end }}
+{{- end }}
 {{- end }}
 {{- if $reserved }}
 {{- fail (printf "\n\nRemove from jobDefaults.template what the operator sets itself: %s.\n" (join ", " $reserved)) }}
