@@ -2,11 +2,11 @@
 SKIPPED=77 # Automake's exit code for a skipped test
 passed=0 failed=0 skipped=0 summary=''
 log=$(mktemp)
-trap 'rm -f "$log"' EXIT
+trap 'rm -f "$log"; for job in $(jobs -pr); do kill -- "-$job"; done' EXIT
 
 mocha_count() { awk -v word="$1" '$1 ~ /^[0-9]+$/ && $2 == word { n += $1 } END { print n + 0 }' "$log"; }
 
-# step NAME COMMAND [--repeated-later]. The option keeps tests that a later step runs again from counting twice.
+# step NAME COMMAND
 step() {
   local started=$SECONDS result
   echo "== $1: $2"
@@ -18,9 +18,16 @@ step() {
   esac
   local pending=$(mocha_count pending)
   [ "$pending" = 0 ] || result+=" (tests skipped: $pending)"
-  [ $# = 3 ] || passed=$((passed + $(mocha_count passing)))
+  passed=$((passed + $(mocha_count passing)))
   failed=$((failed + $(mocha_count failing))) skipped=$((skipped + pending))
   summary+=$(printf '%-26s %5d s  %s' "$1" $((SECONDS - started)) "$result")$'\n'
+}
+
+# when_idle COMMAND...: runs a command in the background, in the CPU time that the steps leave idle.
+# With autogroups, Linux shares the CPUs equally between sessions whatever the priority of their processes, and each
+# local worker is a session. So the command gets its own session, with the lowest weight.
+when_idle() {
+  setsid bash -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$@"' - "$@" >/dev/null 2>&1 &
 }
 
 summarize() {

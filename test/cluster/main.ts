@@ -3,19 +3,20 @@ import { once } from 'node:events';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
 import { installXla } from '@hayate/worker/engine/install/install.ts';
+import { withLock } from '@hayate/worker/engine/install/lock.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
 import { findPrometheus } from '../dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
 import { cacheDirectory } from './cache.ts';
 import { startNode } from './node.ts';
 import { startRegistry } from './registry.ts';
-import { releaseLocally } from './release.ts';
+import { releaseLocally, type TestRelease } from './release.ts';
 import { UnavailableError, unmetRequirements } from './requirements.ts';
 
 const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [--control-plane] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
 Exits with 77 (skipped) if this machine cannot run a cluster.
-  --build-only     only builds the binaries of the node
+  --build-only     only fills the caches: the binaries of the node, and the layers of the images
   --control-plane  starts no kubelet and builds no images; runs only the scheduling tests, on fake nodes
   --minutes N      time budget; tests that may exceed it are reported as skipped`;
 
@@ -33,7 +34,18 @@ const testsIn = (directory: string) => [
   path.join(import.meta.dirname, directory, 'mocha.json'),
 ];
 
+type Kind = 'node' | 'controlPlane';
+
 const buildBinaries = (signal: AbortSignal) => nodeBinaries(cacheDirectory('cluster'), signal, console.log);
+
+/** A control plane runs no pods, so it needs no release. Releases take turns, because they share directories. */
+async function releaseFor(kind: Kind, binaries: string): Promise<TestRelease | undefined> {
+  if (kind === 'controlPlane') return undefined;
+  const release = () => releaseLocally(binaries, ['operator', 'worker']);
+  return await withLock('cluster-release', release, () =>
+    console.log('Waiting for another process to build the images.'),
+  );
+}
 
 async function main(argv: string[]): Promise<number> {
   const { values, positionals } = parseArgs({ args: argv, options, allowPositionals: true });
@@ -47,7 +59,10 @@ async function main(argv: string[]): Promise<number> {
   const untilMs = Date.now() + Number(values.minutes) * 60_000;
   const kind = values['control-plane'] ? 'controlPlane' : 'node';
   try {
-    if (values['build-only']) return await buildBinaries(new AbortController().signal).then(() => 0);
+    if (values['build-only']) {
+      using _release = await releaseFor(kind, await buildBinaries(new AbortController().signal));
+      return 0;
+    }
     if (positionals.length > 0) return await runOnCluster(kind, positionals, untilMs);
     const code = await runOnCluster('controlPlane', testsIn('scheduling'), untilMs);
     return code !== 0 || kind === 'controlPlane' ? code : await runOnCluster('node', testsIn('.'), untilMs);
@@ -61,17 +76,13 @@ async function main(argv: string[]): Promise<number> {
  * Starts a cluster, runs a command against it, and resolves with the exit code.
  * @throws UnavailableError if this machine cannot run a cluster
  */
-async function runOnCluster(
-  kind: 'node' | 'controlPlane',
-  command: readonly string[],
-  untilMs: number,
-): Promise<number> {
+async function runOnCluster(kind: Kind, command: readonly string[], untilMs: number): Promise<number> {
   const timeout = AbortSignal.timeout(Math.max(0, untilMs - Date.now()));
   const binaries = await buildBinaries(timeout).catch((error: unknown) => {
     if (!timeout.aborted) throw error;
     throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
   });
-  using release = kind === 'node' ? await releaseLocally(binaries, ['operator', 'worker']) : undefined;
+  using release = await releaseFor(kind, binaries);
   if (kind === 'node') {
     // Download them now, since the node's network has no internet access. A test repeats a job locally, on XLA.
     findPrometheus('prometheus');

@@ -5,20 +5,12 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { assertExampleSucceeded } from './outcomes.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const hayate = path.join(root, 'deploy/cli/hayate.js');
-/** Order matters: one example starts from the weights of another. */
-const examples = globSync('crds/examples/*.yaml', { cwd: root }).toSorted();
-
-/** The fields of the last `--json` line that this test checks. */
-interface FinishedEvent {
-  event: string;
-  phase: string;
-  accuracy: number;
-  ranks: { rank: number; weightsDigest: string }[];
-  memory: { predictedPeakBytes: number; measuredPeakBytes: number; stockPeakBytes: number };
-}
+/** Order matters: one example starts from the weights of another. laptop.test.ts runs mnist.yaml. */
+const examples = globSync('crds/examples/*.yaml', { cwd: root, exclude: ['**/mnist.yaml'] }).toSorted();
 
 describe('every example @e2e', () => {
   it('is discovered', () => assert.ok(examples.length >= 2));
@@ -34,19 +26,7 @@ describe('every example @e2e', () => {
       this.timeout(240_000);
       const args = [hayate, 'run', path.join(root, example), '--json', '--directory', directory];
       const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: directory });
-      const events = stdout
-        .trimEnd()
-        .split('\n')
-        .map((line) => JSON.parse(line) as FinishedEvent);
-      const finished = events.at(-1);
-      assert.ok(finished !== undefined);
-      assert.equal(finished.event, 'finished');
-      assert.equal(finished.phase, 'Succeeded');
-      assert.ok(finished.accuracy >= 0.97, `accuracy ${finished.accuracy}`);
-      assert.ok(finished.ranks.length > 1);
-      assert.equal(new Set(finished.ranks.map((rank) => rank.weightsDigest)).size, 1);
-      assert.equal(finished.memory.measuredPeakBytes, finished.memory.predictedPeakBytes);
-      assert.ok(finished.memory.measuredPeakBytes < finished.memory.stockPeakBytes);
+      assertExampleSucceeded(stdout);
     });
   }
 });

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { apiVersion } from '@hayate/crds/trainingjob.ts';
+import { assertExampleSucceeded } from './outcomes.ts';
 import { small } from './worker-group.ts';
 
 const cli = path.resolve(import.meta.dirname, '../../deploy/cli/hayate.js');
@@ -22,7 +23,9 @@ read -r line`;
 class Command {
   readonly child: ChildProcessWithoutNullStreams;
   readonly closed: Promise<unknown>;
+  /** Both streams. */
   output = '';
+  stdout = '';
 
   constructor(file: string, args: readonly string[], env = process.env) {
     this.child = spawn(file, args, { env });
@@ -30,6 +33,7 @@ class Command {
     for (const stream of [this.child.stdout, this.child.stderr]) {
       stream.setEncoding('utf8').on('data', (text: string) => (this.output += text));
     }
+    this.child.stdout.on('data', (text: string) => (this.stdout += text));
   }
 
   async prints(text: string): Promise<void> {
@@ -98,7 +102,9 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
   });
 
   it('trains the example with `hayate start`', async () => {
-    assert.match(await hayate('start').exits(), /793d4b3549b9db60/);
+    const start = hayate('start', '--json');
+    await start.exits();
+    assert.match(assertExampleSucceeded(start.stdout), /^793d4b3549b9db60/);
   });
 
   it('trains to the same weights in two concurrent clusters with `hayate run`', async () => {

@@ -34,3 +34,30 @@ export async function complete(rig: WorkerRig, options: WorkerGroupOptions): Pro
   for (const { weightsDigest } of reports) assert.equal(weightsDigest, digest);
   return { workers, reports, digest };
 }
+
+/** The fields of the last `--json` line that tests check. */
+interface FinishedEvent {
+  event: string;
+  phase: string;
+  accuracy: number;
+  ranks: { rank: number; weightsDigest: string }[];
+  memory: { predictedPeakBytes: number; measuredPeakBytes: number; stockPeakBytes: number };
+}
+
+/** Checks the `--json` output of an example, and returns the digest of its weights. */
+export function assertExampleSucceeded(stdout: string): string {
+  const events = stdout
+    .trimEnd()
+    .split('\n')
+    .map((line) => JSON.parse(line) as FinishedEvent);
+  const finished = events.at(-1);
+  assert.ok(finished !== undefined);
+  assert.equal(finished.event, 'finished');
+  assert.equal(finished.phase, 'Succeeded');
+  assert.ok(finished.accuracy >= 0.97, `accuracy ${finished.accuracy}`);
+  assert.ok(finished.ranks.length > 1);
+  assert.equal(new Set(finished.ranks.map((rank) => rank.weightsDigest)).size, 1);
+  assert.equal(finished.memory.measuredPeakBytes, finished.memory.predictedPeakBytes);
+  assert.ok(finished.memory.measuredPeakBytes < finished.memory.stockPeakBytes);
+  return finished.ranks[0]!.weightsDigest;
+}

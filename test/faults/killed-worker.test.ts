@@ -13,17 +13,18 @@ import {
   workerPids,
 } from '../e2e/local-cluster.ts';
 
-const kills = 20;
-
-describe('a worker killed at a random moment @e2e', () => {
+describe('a worker killed at a random moment @e2e', function () {
+  this.timeout(900_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
-  before(async () => {
+  beforeEach(async () => {
     cluster = await freshCluster();
   });
-  after(() => cluster.remove());
+  afterEach(() => cluster.remove());
 
-  it(`does not change the final weights, over ${kills} kills`, async function () {
-    this.timeout(900_000);
+  it('does not change the final weights, over 6 kills', () => survives(6));
+  it('does not change the final weights, over 20 kills @long', () => survives(20));
+
+  async function survives(kills: number): Promise<void> {
     await createJob(cluster, mnistJob('undisturbed'));
     await waitForJob(cluster, 'undisturbed', isFinished, 120_000);
     const expected = digests(cluster, 'undisturbed');
@@ -60,7 +61,7 @@ describe('a worker killed at a random moment @e2e', () => {
     assert.equal(ended.status?.phase, 'Succeeded', `${JSON.stringify(ended.status?.failures)}\n${moments.join('\n')}`);
     assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
     assert.deepEqual(workerPids(cluster.directory), [], 'worker processes leaked');
-  });
+  }
 });
 
 async function restartJob(cluster: Awaited<ReturnType<typeof freshCluster>>): Promise<void> {

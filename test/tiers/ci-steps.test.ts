@@ -4,7 +4,7 @@ import path from 'node:path';
 
 const library = path.resolve(import.meta.dirname, '../../.ci/steps.sh');
 const ci = (steps: string) =>
-  spawnSync('bash', ['-c', `source "$0"; ${steps}; summarize`, library], { encoding: 'utf8' });
+  spawnSync('bash', ['-c', `source "$0"; ${steps}; summarize`, library], { encoding: 'utf8', timeout: 50_000 });
 
 describe('CI steps', () => {
   it('count skipped steps and pending tests as skipped', () => {
@@ -18,5 +18,12 @@ describe('CI steps', () => {
     const { status, stdout } = ci('step first false; step second true');
     assert.match(stdout, /^1 passed, 1 failed, 0 skipped$/m);
     assert.equal(status, 1);
+  });
+
+  it('stop a background command that is still running at the end @linux', () => {
+    // The command keeps descriptor 3, a copy of stdout, open, so spawnSync would time out if it survived.
+    const command = `exec 3>&1; when_idle sleep 100; until chrt --pid $! | grep -q IDLE; do sleep 0.05; done`;
+    const { status, error } = ci(command);
+    assert.deepEqual([status, error], [0, undefined]);
   });
 });

@@ -24,9 +24,12 @@ END
 echo '[{"Config": "config.json", "RepoTags": ["localhost/pause:1"], "Layers": ["layer.tar"]}]' >"$image/manifest.json"
 tar -C "$image" -cf "$target/pause.tar" .
 
-export CGO_ENABLED=0
+# The tests leave these programs mostly idle, so compile time matters more than their speed. Fewer garbage collections
+# in the compiler, no debug information and no inlining outside the standard library save about 40 % of it.
+export CGO_ENABLED=0 GOGC=400 GOMEMLIMIT=3GiB
+fast=('-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false)
 compile() { # DIRECTORY PACKAGE [LINKER FLAG...]; the package `tool` means all tools in go.mod
-  go build -C "$1" -mod=readonly -buildvcs=false -trimpath -ldflags "-s -w ${*:3}" -o "$target/" "$2" &
+  go build -C "$1" -mod=readonly -buildvcs=false -trimpath "${fast[@]}" -ldflags "-s -w ${*:3}" -o "$target/" "$2" &
   wait $! # runs in the background so that the EXIT trap can kill the compiler
 }
 version=$(go list -C kubernetes -m -f '{{.Version}}' k8s.io/kubernetes)
