@@ -4,6 +4,7 @@ import { type ElementRange, rangeOf } from './shards.ts';
 /*
  * What a rank can read from a file at once is not always part of one shard: a checksum covers a whole block, and each
  * row of a PyTorch kernel has values of every shard. One rank then reads it, and sends the others their pieces.
+ * These travel down a tree, so that a rank connects to only a few others (ADR 45).
  */
 
 /** Values of a flattened tensor. Value k is element `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
@@ -14,11 +15,13 @@ export interface Piece {
   stride: number;
   /** The k of the first value in `data`. */
   offset: number;
+  /** The level of the tree at which the piece is divided next. It is 0 on the rank that has read it. */
+  depth: number;
   /** Float32 values. As bytes, they need no alignment, and a word of NF4 codes that reads as NaN keeps its bits. */
   data: Uint8Array;
 }
 
-/** Resolves once the piece is in the state buffer of the rank that holds shard `index` of this copy of the state. */
+/** Resolves once the rank that holds shard `index` of this copy of the state has {@link distribute}d the piece. */
 export type SendPiece = (index: number, piece: Piece) => Promise<void>;
 
 /** Consecutive elements by default, or the `width` columns from `first` on of a matrix with `stride` columns. */
@@ -27,22 +30,21 @@ export function pieceOf(
   { buffer, byteOffset, byteLength, length }: Float32Array,
   { first, width = length, stride = width }: { first: number; width?: number; stride?: number },
 ): Piece {
-  return { name, first, width, stride, offset: 0, data: new Uint8Array(buffer, byteOffset, byteLength) };
+  return { name, first, width, stride, offset: 0, depth: 0, data: new Uint8Array(buffer, byteOffset, byteLength) };
 }
 
-/** @param piece one with offset 0 */
 function within(piece: Piece, range: ElementRange): Piece {
-  const { first, width, stride, data } = piece;
+  const { first, width, stride, offset, data } = piece;
   const valuesBefore = (element: number) => {
     const distance = Math.max(0, element - first);
-    return Math.floor(distance / stride) * width + Math.min(width, distance % stride);
+    return Math.max(offset, Math.floor(distance / stride) * width + Math.min(width, distance % stride));
   };
-  const offset = valuesBefore(range.first);
-  return { ...piece, offset, data: data.subarray(4 * offset, 4 * valuesBefore(range.end)) };
+  const [start, end] = [valuesBefore(range.first), valuesBefore(range.end)];
+  return { ...piece, offset: start, data: data.subarray(4 * (start - offset), 4 * (end - offset)) };
 }
 
 /** Throws RangeError unless `target` holds all elements of the piece. */
-export function placePiece({ first, width, stride, offset, data }: Piece, target: StateTensor): void {
+function placePiece({ first, width, stride, offset, data }: Piece, target: StateTensor): void {
   const bytes = new Uint8Array(target.data.buffer, target.data.byteOffset, target.data.byteLength);
   const start = first - rangeOf(target).first;
   for (let at = 0; at < data.length; ) {
@@ -53,8 +55,40 @@ export function placePiece({ first, width, stride, offset, data }: Piece, target
   }
 }
 
+/** The values of the shards from `first` up to, but excluding, `end` go to the holder of shard `via`. */
+export interface Route {
+  via: number;
+  first: number;
+  end: number;
+  depth: number;
+}
+
+/** With 2, a rank would have a third fewer connections, and send a third more bytes. */
+const fanOut = 4;
+
 /**
- * Gives each rank of this copy of the state its part of a piece, or all of it if `target` is replicated.
+ * The routes from `own` to all other shards. The shards are divided into four equal groups, then the group of `own` is,
+ * and so on. Every other group is reached through its member at the same position, so all ranks forward about equally
+ * much. With n shards, there are at most 3⌈log₄ n⌉ routes, and a value takes at most ⌈log₄ n⌉ hops.
+ */
+export function planRoutes(own: Shard): Route[] {
+  const routes: Route[] = [];
+  for (let depth = 0, group = { first: 0, end: own.count }; group.end - group.first > 1; depth++) {
+    const { first, end } = group;
+    const boundary = (part: number) => first + Math.floor((part * (end - first)) / fanOut);
+    const parts = Array.from({ length: fanOut }, (_, part) => ({ first: boundary(part), end: boundary(part + 1) }));
+    group = parts.find((part) => own.index < part.end)!;
+    for (const part of parts) {
+      if (part === group || part.first === part.end) continue;
+      routes.push({ ...part, depth, via: part.first + ((own.index - group.first) % (part.end - part.first)) });
+    }
+  }
+  return routes;
+}
+
+/**
+ * Places this rank's part of a piece, or all of it if `target` is replicated, and sends the rest on. Resolves once
+ * all values are in the state buffers of their ranks.
  * @param own the shard of this rank
  * @param send required if there are other shards
  */
@@ -64,11 +98,11 @@ export async function distribute(
   own: Shard,
   send: SendPiece | undefined,
 ): Promise<void> {
-  const { count } = own;
-  const sending = Array.from({ length: count }, async (_, index) => {
-    const held = within(piece, rangeOf({ ...target, shard: target.shard && { index, count } }));
-    if (index === own.index) placePiece(held, target);
-    else if (held.data.length > 0) await send!(index, held);
+  const heldBy = (index: number) => rangeOf({ ...target, shard: target.shard && { index, count: own.count } });
+  placePiece(within(piece, rangeOf(target)), target);
+  const sending = planRoutes(own).map(async ({ via, first, end, depth }) => {
+    const part = within(piece, { first: heldBy(first).first, end: heldBy(end - 1).end });
+    if (depth >= piece.depth && part.data.length > 0) await send!(via, { ...part, depth: depth + 1 });
   });
   await Promise.all(sending);
 }

@@ -1,10 +1,10 @@
 import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import { peerLostError } from '../communication/all-reduce-error.ts';
+import { AllReduceError, peerLostError } from '../communication/all-reduce-error.ts';
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { channelOptions } from './channel.ts';
 import { chunkBytes } from './coordinator.ts';
-import { type Piece, PiecesClient, type PiecesServer, PiecesService } from './generated/control.ts';
+import { type Piece, PiecesClient, type PiecesServer, PiecesService, type Placed } from './generated/control.ts';
 
 /** How a rank reaches the others that share its copy of the state. It can be posted to another thread. */
 export interface PieceReceivers {
@@ -12,54 +12,83 @@ export interface PieceReceivers {
   peers: readonly { rank: number; address: string }[];
   credentials: Credentials;
   attempt: number;
+  connectTimeoutMs: number;
   timeoutMs: number;
 }
 
 /**
- * Passes the pieces of this attempt to `receive`.
+ * Passes the pieces of this attempt to `receive`, and answers when it has resolved. So the reader of a piece waits for
+ * its last hop, which bounds the memory of the ranks in between.
  * @returns a function that removes the service
  */
-export function servePieces(server: grpc.Server, attempt: number, receive: (piece: Piece) => void): () => void {
+export function servePieces(
+  server: grpc.Server,
+  attempt: number,
+  receive: (piece: Piece) => Promise<void>,
+): () => void {
   server.addService(PiecesService, {
     put: ({ request }, done) => {
-      try {
-        if (request.attempt !== attempt) throw new Error(`it is in attempt ${attempt}`);
-        receive(request);
-        done(null, {});
-      } catch (error) {
-        done({ code: grpc.status.FAILED_PRECONDITION, details: (error as Error).message });
-      }
+      const refuse = (details: string) => done({ code: grpc.status.FAILED_PRECONDITION, details });
+      if (request.attempt !== attempt) return refuse(`it is in attempt ${attempt}`);
+      receive(request).then(
+        () => done(null, { error: '' }),
+        (error: Error) =>
+          error instanceof AllReduceError
+            ? done(null, { lostRank: error.blamedRank, error: error.message })
+            : refuse(error.message),
+      );
     },
   } satisfies PiecesServer);
   return () => server.removeService(PiecesService);
 }
 
-/** Connects to each rank when it first has a piece for it. */
+/** Connects to a rank when it first has a piece for it. */
 export class PieceSender implements Disposable {
   readonly #receivers: PieceReceivers;
-  readonly #clients = new Map<number, PiecesClient>();
+  readonly #connections = new Map<number, { client: PiecesClient; settled: Promise<unknown> }>();
+  #isClosed = false;
 
   constructor(receivers: PieceReceivers) {
     this.#receivers = receivers;
   }
 
-  /** Resolves once the holder of shard `index` has the piece. Throws AllReduceError `peerLost`. */
+  /**
+   * Resolves once the holder of shard `index` has placed and forwarded the piece.
+   * @throws AllReduceError `peerLost`, which blames the rank at which the piece was lost
+   */
   readonly send = async (index: number, { offset, data, ...place }: Omit<Piece, 'attempt'>): Promise<void> => {
-    const { peers, credentials, attempt, timeoutMs } = this.#receivers;
+    const { peers, attempt, timeoutMs } = this.#receivers;
     const { rank, address } = peers[index]!;
-    const client = this.#clients.get(index) ?? new PiecesClient(address, ...tlsChannel(credentials, channelOptions));
-    this.#clients.set(index, client);
+    const client = await this.#connect(index);
+    // A call is not retried: a late duplicate could overwrite values that the receiver has loaded since.
     for (let at = 0; at < data.length; at += chunkBytes) {
       const message = { ...place, attempt, offset: offset + at / 4, data: data.subarray(at, at + chunkBytes) };
-      const options = { deadline: Date.now() + timeoutMs };
-      const error = await new Promise<grpc.ServiceError | null>((resolve) =>
-        client.put(message, new grpc.Metadata(), options, resolve),
+      const { lostRank, error } = await new Promise<Placed>((resolve, reject) =>
+        client.put(message, new grpc.Metadata(), { deadline: Date.now() + timeoutMs }, (failure, placed) => {
+          if (!failure) return resolve(placed);
+          reject(peerLostError(rank, `cannot send its shards to ${address}: ${describeCallError(failure)}`));
+        }),
       );
-      if (error) throw peerLostError(rank, `cannot send its shards to ${address}: ${describeCallError(error)}`);
+      if (lostRank !== undefined) throw new AllReduceError('peerLost', error, { blamedRank: lostRank });
     }
   };
 
+  /** gRPC retries with backoff until the timeout. If it has not connected by then, the first call says why. */
+  async #connect(index: number): Promise<PiecesClient> {
+    const { peers, credentials, connectTimeoutMs } = this.#receivers;
+    if (this.#isClosed) throw new Error('its attempt has ended');
+    if (!this.#connections.has(index)) {
+      const client = new PiecesClient(peers[index]!.address, ...tlsChannel(credentials, channelOptions));
+      const settled = new Promise((resolve) => client.waitForReady(Date.now() + connectTimeoutMs, resolve));
+      this.#connections.set(index, { client, settled });
+    }
+    const { client, settled } = this.#connections.get(index)!;
+    await settled;
+    return client;
+  }
+
   [Symbol.dispose](): void {
-    for (const client of this.#clients.values()) client.close();
+    this.#isClosed = true;
+    for (const { client } of this.#connections.values()) client.close();
   }
 }

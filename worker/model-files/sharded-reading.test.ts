@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { distribute, placePiece, type SendPiece } from '../checkpoint/pieces.ts';
+import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
 import { tf } from '../engine/tf.ts';
 import { planReads, readPiece } from './sharded-reading.ts';
@@ -28,7 +28,7 @@ describe('the ranks that share initial weights', () => {
   });
 
   it('read each stored value once, about equally many each, and end with their shards', async () => {
-    const counts = fc.integer({ min: 1, max: 9 });
+    const counts = fc.integer({ min: 1, max: 21 });
     const property = fc.asyncProperty(tensors, counts, fc.integer({ min: 1, max: 50 }), async (specs, count, most) => {
       const stored = specs.map(({ outputs, inputs, window }) =>
         Float32Array.from({ length: outputs * inputs * window }, (_, at) => at + 1),
@@ -47,7 +47,8 @@ describe('the ranks that share initial weights', () => {
           tensors: sources.map((each, at) => (specs[at]!.isSharded ? { ...each, shard: { index, count } } : each)),
         }),
       );
-      const send: SendPiece = async (index, piece) => placePiece(piece, states[index]!.tensors[Number(piece.name)]!);
+      const send: SendPiece = (index, piece) =>
+        distribute(piece, states[index]!.tensors[Number(piece.name)]!, { index, count }, send);
 
       const share = stored.reduce((sum, { length }) => sum + length, 0) / count;
       for (const [index, state] of states.entries()) {

@@ -1,7 +1,6 @@
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { runShardTask, type ShardTask } from '../checkpoint/read.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { PieceSender } from '../membership/pieces.ts';
 import type { Context } from './context.ts';
 import { type Restored, restore } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
@@ -35,9 +34,8 @@ export async function restoreWithPeers(
   shards: ShardGroup | undefined,
 ): Promise<{ restored: Restored & { isPartial?: true }; isRestored: boolean; savesNow: boolean }> {
   const { initial } = requirements;
-  using sender = shards && new PieceSender(shards.receivers);
   if (shards !== undefined && shards.rank > 0) {
-    const { step, savesNow, isFrozenStored } = await followSearch(shards, initial, sender!, initialize);
+    const { step, savesNow, isFrozenStored } = await followSearch(shards, initial, initialize);
     const state = { ...initial, step: step ?? 0 };
     const restored = { state, unusable: [], storedFrozen: isFrozenStored ? [] : undefined, isPartial: true as const };
     return { restored, isRestored: step !== undefined, savesNow };
@@ -50,7 +48,7 @@ export async function restoreWithPeers(
       ...(context.config.rank === 0 && {
         initialize: () => Promise.all([initialize(), shards && runOnPeers(shards, { kind: 'initialize' })]),
       }),
-      send: sender?.send,
+      send: shards?.send,
       onPeers: shards && ((task) => runOnPeers(shards, task)),
     },
     identity,
@@ -70,9 +68,8 @@ async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<re
 
 /** On the other ranks: runs the tasks of rank 0 on the state buffer. Throws StorageError. */
 async function followSearch(
-  { allGather, files }: ShardGroup,
+  { allGather, files, send }: ShardGroup,
   buffer: TrainingState,
-  { send }: PieceSender,
   initialize: () => Promise<unknown>,
 ): Promise<SearchResult> {
   for (;;) {

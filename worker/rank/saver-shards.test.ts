@@ -3,7 +3,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, wr
 import { tmpdir } from 'node:os';
 import { basename } from 'node:path';
 import * as fc from 'fast-check';
-import { placePiece, type SendPiece } from '../checkpoint/pieces.ts';
+import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
 import { readNewest, runShardTask, type ShardTask } from '../checkpoint/read.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
@@ -96,8 +96,10 @@ describe('checkpoints of a sharded state', function () {
 
   function restore(states: TrainingState[], storage = defaultStorage, initialize?: () => Promise<unknown>) {
     const [initial, ...others] = states as [TrainingState, ...TrainingState[]];
-    const send: SendPiece = async (index, piece) =>
-      placePiece(piece, allTensors(states[index]!).find(({ name }) => name === piece.name)!);
+    const send: SendPiece = (index, piece) => {
+      const target = allTensors(states[index]!).find(({ name }) => name === piece.name)!;
+      return distribute(piece, target, target.shard!, send);
+    };
     const onPeers = (task: ShardTask) => Promise.all(others.map((state) => runShardTask(task, state, storage, send)));
     return readNewest(directory, { jobUid: 'job', initial, steps: 99, onPeers, send, initialize }, storage);
   }

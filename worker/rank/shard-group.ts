@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { z } from 'zod';
 import { readJson } from '../checkpoint/file.ts';
 import { attemptDirectory } from '../checkpoint/job-directory.ts';
-import { placePiece } from '../checkpoint/pieces.ts';
+import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
 import { probeName, type ShardWriters } from '../checkpoint/shard-files.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, hasShardedWeights, type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
@@ -10,11 +10,11 @@ import { formatAddress } from '../communication/transport/connector.ts';
 import { rankNames } from '../format.ts';
 import { openControlPort } from '../membership/control-port.ts';
 import { RemoteFiles, serveFiles } from '../membership/files.ts';
-import { type PieceReceivers, servePieces } from '../membership/pieces.ts';
+import { type PieceReceivers, PieceSender, servePieces } from '../membership/pieces.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import type { FileAccess } from '../storage/storage.ts';
 import { codeOf, storageError } from '../storage/storage-error.ts';
-import type { Context } from './context.ts';
+import { type Context, times } from './context.ts';
 import type { Group } from './group.ts';
 import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory } from './restore.ts';
@@ -31,6 +31,8 @@ export interface ShardGroup extends ShardWriters {
   /** This rank reaches `directory` only through rank 0. */
   isRemote?: boolean;
   receivers: PieceReceivers;
+  /** For the main thread. */
+  send: SendPiece;
 }
 
 interface Attempt {
@@ -53,35 +55,38 @@ export async function openShardGroup(
   return {
     rank: context.config.rank,
     allGather: (channel, value) => attempt.group.member.allGather(channel, value),
-    receivers: await receivePieces(context, attempt, buffer, open),
+    ...(await exchangePieces(context, attempt, buffer, open)),
     ...(await openFiles(context, attempt, buffer, open)),
   };
 }
 
-/** Accepts the pieces that other ranks read for this one, and finds out where they accept theirs. */
-async function receivePieces(
+/** Finds out where the other ranks accept pieces, and places and forwards theirs. They send none before a barrier. */
+async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
   { group, retained }: Attempt,
   buffer: TrainingState,
   open: DisposableStack,
-): Promise<PieceReceivers> {
+): Promise<Pick<ShardGroup, 'receivers' | 'send'>> {
   const { credentials } = group;
   // Only the first process of a worker has a control port.
   const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
   if (control !== retained.control) open.defer(() => void control.close(0));
-  const targets = new Map(allTensors(buffer).map((tensor) => [tensor.name, tensor]));
-  open.defer(
-    servePieces(control.server, job.attempt, (piece) => {
-      placePiece(piece, targets.get(piece.name)!);
-      group.coordinator?.restartStartupTimeout();
-    }),
-  );
   const own = formatAddress({ host: (await group.host()) ?? '', port: control.port });
   const addresses = (await group.member.allGather('pieces', own)).with(0, group.rank0() ?? '');
   const count = shardCount(buffer)!;
   const lowest = rank - (rank % count);
   const peers = addresses.map((address, rank) => ({ rank, address })).slice(lowest, lowest + count);
-  return { peers, credentials, attempt: job.attempt, timeoutMs: 1000 * startupSeconds };
+  const timeouts = { connectTimeoutMs: times.connectMs, timeoutMs: 1000 * startupSeconds };
+  const receivers = { peers, credentials, attempt: job.attempt, ...timeouts };
+  const { send } = open.use(new PieceSender(receivers));
+  const targets = new Map(allTensors(buffer).map((tensor) => [tensor.name, tensor]));
+  open.defer(
+    servePieces(control.server, job.attempt, (piece) => {
+      group.coordinator?.restartStartupTimeout();
+      return distribute(piece, targets.get(piece.name)!, { index: rank - lowest, count }, send);
+    }),
+  );
+  return { receivers, send };
 }
 
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for weights that need several pods. */

@@ -38,9 +38,13 @@ export interface Piece {
   readonly stride: number;
   readonly offset: number;
   readonly data: Uint8Array;
+  readonly depth: number;
 }
 
 export interface Placed {
+  /** Set if the piece could not be forwarded to this rank. */
+  readonly lostRank?: number | undefined;
+  readonly error: string;
 }
 
 export interface FileRequest {
@@ -318,7 +322,7 @@ export interface Chunk {
 }
 
 function createBasePiece(): Piece {
-  return { attempt: 0, name: "", first: 0, width: 0, stride: 0, offset: 0, data: new Uint8Array(0) };
+  return { attempt: 0, name: "", first: 0, width: 0, stride: 0, offset: 0, data: new Uint8Array(0), depth: 0 };
 }
 
 export const Piece: MessageFns<Piece> = {
@@ -343,6 +347,9 @@ export const Piece: MessageFns<Piece> = {
     }
     if (message.data.length !== 0) {
       writer.uint32(58).bytes(message.data);
+    }
+    if (message.depth !== 0) {
+      writer.uint32(64).uint32(message.depth);
     }
     return writer;
   },
@@ -416,6 +423,14 @@ export const Piece: MessageFns<Piece> = {
             message.data = reader.bytes();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.depth = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -430,11 +445,17 @@ export const Piece: MessageFns<Piece> = {
 };
 
 function createBasePlaced(): Placed {
-  return {};
+  return { lostRank: undefined, error: "" };
 }
 
 export const Placed: MessageFns<Placed> = {
-  encode(_: Placed, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: Placed, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.lostRank !== undefined) {
+      writer.uint32(8).uint32(message.lostRank);
+    }
+    if (message.error !== "") {
+      writer.uint32(18).string(message.error);
+    }
     return writer;
   },
 
@@ -451,6 +472,22 @@ export const Placed: MessageFns<Placed> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.lostRank = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.error = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
