@@ -23,6 +23,9 @@ export const exitCodes = {
 /** Why a worker terminated: a key of {@link exitCodes}, `killed` for a signal, or `unknown` for any other exit code. */
 export type FailureClass = keyof typeof exitCodes | 'killed' | 'unknown';
 
+/** The reason of a `networkFailed` worker whose own link is at fault. */
+export const linkDown = 'LinkDown';
+
 /** Whether the untrusted string `word` is a failure class other than `done`. */
 export function isFailure(word: string): word is Exclude<FailureClass, 'done'> {
   return word !== 'done' && Object.hasOwn(failureMessages, word);

@@ -12,6 +12,9 @@ export const telemetryPort = 9464;
 /** Replaces {@link telemetryPort} on the host network. */
 export const metricsPortVariable = 'HAYATE_METRICS_PORT';
 
+/** Environment variable with the pod's IP address, by which a GPU worker selects NCCL's socket interface. */
+export const ncclIpVariable = 'HAYATE_NCCL_IP';
+
 /** Labels that the operator sets on the objects that it creates. */
 export const labels = {
   job: 'hayate.dev/job',

@@ -96,7 +96,7 @@ if (!parsed.ok || !choice.ok) {
     clock: () => performance.now(),
     now: () => new Date(),
     stopping: stopping.signal,
-    ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.podIp) }),
+    ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.ncclIp) }),
   };
   attempts = new Attempts(context);
   const termination = await attempts.run(open).catch(terminationOf);

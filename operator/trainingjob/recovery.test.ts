@@ -107,6 +107,16 @@ describe('pod replacement', () => {
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a2']);
   });
 
+  it('replaces the pods of a node whose link is down, on other nodes', () => {
+    const cluster = running(3, ['a', 'b', 'b']);
+    const reported = { class: 'networkFailed', reason: 'LinkDown', rank: 1, message: 'the node of rank 1 is cut off' };
+    cluster.terminate('vgg-w1-a1', exitCodes.networkFailed, { message: JSON.stringify(reported) });
+    completeRestart(cluster);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ ...reported, node: 'b' }]);
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a2']);
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['b']);
+  });
+
   it('does not wait for a survivor whose node turns out to be lost too', () => {
     const cluster = running(3);
     kill(cluster, 'vgg-w1-a1');

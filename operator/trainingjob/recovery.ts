@@ -1,3 +1,4 @@
+import { linkDown } from '@hayate/crds/exit-codes.ts';
 import { groupAttemptOf, podAttemptOf, type Recovery } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../kube/core.ts';
@@ -44,9 +45,11 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const failures = isTrue(status, 'Running') ? 1 : (status.recovery?.consecutiveFailures ?? Infinity) + 1;
-  if (failures > maxConsecutiveFailures || groupCauses.has(cause.class)) return undefined;
-  // Survivors name only one rank of a lost node, long before Kubernetes notices the loss.
-  const isNodeSuspect = cause.class === 'unresponsive' && pods.some(({ spec }) => spec.nodeName !== cause.node);
+  const isLinkDown = cause.reason === linkDown;
+  if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
+  // Survivors name only one rank of a node that is lost or cut off, long before Kubernetes notices it.
+  const isNodeSuspect =
+    (cause.class === 'unresponsive' || isLinkDown) && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
     metadata.name === cause.pod || (isNodeSuspect && spec.nodeName === cause.node);
   const recovery = keepRunningPods({ ...observed, pods: pods.filter((pod) => !isFaulty(pod)) }, job);

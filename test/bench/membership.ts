@@ -109,7 +109,15 @@ async function start(rank: number, { port, worldSize, credentials }: Settings): 
   await member.join();
   const uniqueId = new Uint8Array(rank === 0 ? 128 : 0);
   const host = `10.0.${rank >> 8}.${rank % 256}`;
-  await member.sharePeerInfo({ device: 'NVIDIA H200', library: 'NCCL 2.32.7', uniqueId, port: 0, channels: 0, host });
+  await member.sharePeerInfo({
+    device: 'NVIDIA H200',
+    library: 'NCCL 2.32.7',
+    uniqueId,
+    port: 0,
+    channels: 0,
+    host,
+    ncclHosts: [host],
+  });
   await member.shareConstants({ alphaSeconds: 1, betaSecondsPerByte: 1, gammaSecondsPerByte: 1, overheadSeconds: 1 });
   await member.ready({ plan: [], step: 0, stateDigest: '', finished: false });
   return member;

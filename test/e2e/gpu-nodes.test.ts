@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { failureClass } from '@hayate/crds/exit-codes.ts';
 import { configure, inNamespaces } from '../faults/namespaces.ts';
 import {
   completeBoth,
@@ -70,27 +69,51 @@ describe('2 × 2 ranks on emulated nodes @gpu', function () {
     console.log(`      loss ${actual} on 2 × 2 ranks, ${expected} on one; ${JSON.stringify(network)}`);
     assert.ok(Math.abs(actual / expected - 1) < 0.01);
   });
+});
+
+describe('3 × 2 ranks on emulated nodes @gpu', function () {
+  shareOneGpu(this);
+  this.timeout(400_000);
 
   it(
-    'end the attempt and name a rank if their link is cut, and resume once it is back',
+    'end the attempt and name the node whose link is cut, and resume once it is back',
     inNamespaces(async () => {
-      // Only NCCL uses this interface, as with a separate fabric. CPUs have only one network.
-      const address = 'address add 10.9.0.1/32 dev fabric';
-      configure('ip link add fabric up type veth peer name other', 'ip link set other up', `ip ${address}`);
-      const [cut, repair] = isDryRun
-        ? ['tc qdisc add dev lo root pfifo limit 0', 'tc qdisc del dev lo root']
-        : [`ip ${address.replace('add 1', 'del 1')}`, `ip ${address}`];
-      const envByWorker = [0, 1].map((node) => ({ ...onNode(node), NCCL_SOCKET_IFNAME: '=fabric' }));
-      const limits = { timeoutSeconds: 8, heartbeatTimeoutSeconds: 8 };
-      const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 4, envByWorker };
+      // Each node has an interface that only the all-reduce uses, as with a separate fabric.
+      const nodes = [0, 1, 2];
+      const address = (node: number) => `10.9.0.${node + 1}/32 dev fabric${node}`;
+      for (const node of nodes) {
+        const [own, other] = [`fabric${node}`, `other${node}`];
+        configure(`ip link add ${own} up type veth peer name ${other}`, `ip link set ${other} up`);
+        configure(`ip address add ${address(node)}`);
+      }
+      const envByWorker = nodes.map((node) => ({
+        ...onNode(node),
+        NCCL_SOCKET_IFNAME: `=fabric${node}`,
+        // CPUs all-reduce at the pod's address, and rank 0's is also that of the control plane.
+        ...(isDryRun && node > 0 && { HAYATE_POD_IP: `10.9.0.${node + 1}` }),
+      }));
+      // NCCL also has to connect within timeoutSeconds.
+      const limits = { timeoutSeconds: 20, startupSeconds: 150 };
+      const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 6, envByWorker };
       const workers = rig.start({ ...job, steps: long.steps!, parameters: long.parameters! });
       await workers[0]!.waitForOutput(/wrote .*step-/);
-      configure(cut);
-      for (const { code, termination } of await Promise.all(workers.map(({ ended }) => ended))) {
-        assert.match(failureClass(code!), /peerLost|allReduceTimeout|networkFailed/, outputs(workers));
-        assert.match(termination?.message ?? '', /rank \d/);
-      }
-      configure(repair);
+      configure(`ip address del ${address(1)}`);
+      const cutMs = performance.now();
+      const ends = await Promise.all(workers.map(({ ended }) => ended));
+      const seconds = Math.max(...ends.map(({ atMs }) => atMs - cutMs)) / 1000;
+      console.log(`      after ${seconds.toFixed(1)} s: ${ends[1]!.termination?.message}`);
+      assert.deepEqual(
+        ends.map(({ code, termination }) => [code, termination?.reason, termination?.blamedRank]),
+        [
+          [10, 'PeerLost', 2],
+          [23, 'LinkDown', 2],
+          [10, 'PeerLost', 2],
+        ],
+        outputs(workers),
+      );
+      for (const { termination } of ends)
+        assert.match(termination!.message, /the node of rank 2 is cut off: rank 0 cannot reach rank 2 at 10.9.0.2/);
+      configure(`ip address add ${address(1)}`);
       const saved = Number(/step-(\d+)/.exec(rig.checkpoints().pop()!)![1]);
       const resumed = await complete(rig, { ...job, attempt: 2, steps: saved + 5 });
       assert.match(resumed.workers[0]!.output, new RegExp(`from step ${saved} `));

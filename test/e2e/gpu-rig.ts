@@ -37,7 +37,7 @@ export async function restartMps(): Promise<void> {
   Object.assign(onGpus.env, servers[0]?.environment);
 }
 
-/** The variables that put a worker on emulated node 0 or 1. They change with {@link restartMps}. */
+/** The variables that put a worker on an emulated node. Node 2 shares the MPS server of 0. See {@link restartMps}. */
 export const onNode = (node: number) => ({ NCCL_HOSTID: `node${node}`, ...servers[node]?.environment });
 
 /** Adds the hooks of a suite whose ranks all share one GPU. */

@@ -76,12 +76,21 @@ export class WorkerProcess {
   #output = '';
   #listeners: (() => void)[] = [];
 
-  constructor(rank: number, hostPorts: HostPorts, directory: string, env: Record<string, string>, cwd = directory) {
+  /** @param enter a command that runs its arguments, for example in another network namespace */
+  constructor(
+    rank: number,
+    hostPorts: HostPorts,
+    directory: string,
+    env: Record<string, string>,
+    cwd = directory,
+    enter: readonly string[] = [],
+  ) {
     this.rank = rank;
     this.hostPorts = hostPorts;
     const log = path.join(directory, `termination-${rank}`);
     writeFileSync(log, '');
-    this.#child = spawn(process.execPath, [main], {
+    const [program, ...args] = [...enter, process.execPath, main];
+    this.#child = spawn(program!, args, {
       cwd,
       env: {
         PATH: process.env['PATH'] ?? '',
@@ -201,7 +210,13 @@ export class WorkerRig {
     return workers[index];
   }
 
-  startOne(config: WorkerConfig, rank: number, hostPorts: HostPorts, env: Record<string, string>): WorkerProcess {
+  startOne(
+    config: WorkerConfig,
+    rank: number,
+    hostPorts: HostPorts,
+    env: Record<string, string>,
+    enter?: readonly string[],
+  ): WorkerProcess {
     const document = encodeWorkerConfig({ ...config, rank });
     const worker = new WorkerProcess(
       rank,
@@ -209,6 +224,7 @@ export class WorkerRig {
       this.directory,
       { [configVariable]: document, ...env },
       this.workingDirectory,
+      enter,
     );
     this.#workers.push(worker);
     return worker;

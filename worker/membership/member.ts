@@ -1,11 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
+import { linkCheckMs } from './blame.ts';
 import type { CoordinatorMessage } from './channel.ts';
 import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
   Done,
+  LinkReport,
   PeerInfo,
   Ready,
   Start,
@@ -44,6 +46,8 @@ export interface MemberOptions extends DialOptions {
   onStop: (stop: Stop) => void;
   /** Called once all ranks have reported their validation metrics. */
   onValidationDecision: (decision: ValidationDecision) => void;
+  /** Checks this rank's links after a failed all-reduce. Must not reject. By default, nothing is found. */
+  checkLinks?: () => Promise<LinkReport>;
   /** Called once if the attempt is aborted. All pending and later calls throw the same error. */
   onEnd: (error: MembershipError) => void;
 }
@@ -73,6 +77,7 @@ export class Member {
   #lastSeenMs = 0;
   #lastTickMs = 0;
   #left = false;
+  #isDiagnosing = false;
   #step = 0;
   /** Losses not yet sent to rank 0. */
   #losses: number[] = [];
@@ -200,7 +205,8 @@ export class Member {
 
   /**
    * Reports a failure and waits up to `rootCauseTimeoutMs` for the group's root cause, since another rank may have
-   * failed first. If `cause` blames no rank, first gives the others time to identify one.
+   * failed first. If `cause` blames no rank, first gives the others time to identify one. Also waits for a check of the
+   * links that rank 0 has started.
    */
   async abort(cause: Abort, rootCauseTimeoutMs: number): Promise<MembershipError> {
     const isOwn = cause.blamedRank === this.#options.hello.rank;
@@ -215,6 +221,7 @@ export class Member {
       const value = { ...cause, message: cause.message.slice(0, maxCharacters) };
       if (this.#end === undefined) this.#link.send({ $case: 'abort', value });
       await this.#endWithin(rootCauseTimeoutMs);
+      if (this.#isDiagnosing) await this.#endWithin(linkCheckMs.total + this.#options.heartbeatMs);
     }
     return this.#finish(own);
   }
@@ -241,6 +248,8 @@ export class Member {
         return this.#options.onValidationDecision(value);
       case 'gather':
         return this.#gathers.get(value.channel)?.(value.values);
+      case 'checkLinks':
+        return void this.#checkLinks();
       case 'completed':
         return this.#completed.resolve();
       case 'abort':
@@ -252,6 +261,12 @@ export class Member {
       case 'welcome':
       case 'rejection': // handled by dial()
     }
+  }
+
+  async #checkLinks(): Promise<void> {
+    this.#isDiagnosing = true;
+    const value = (await this.#options.checkLinks?.()) ?? { unreachable: [], downAdapters: [] };
+    if (!this.#left) this.#link?.send({ $case: 'linkReport', value });
   }
 
   #tick(): void {

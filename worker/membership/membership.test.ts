@@ -107,6 +107,7 @@ describe('membership over gRPC', () => {
         uniqueId: Uint8Array.from(rank === 0 ? uniqueId : []),
         port: 7000 + rank,
         channels: 1,
+        ncclHosts: [],
         ...changes[rank],
       }),
     );

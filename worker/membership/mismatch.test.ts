@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict';
 import { findPeerMismatch } from './mismatch.ts';
 
-const on = (device: string, library: string) => ({ device, library, uniqueId: new Uint8Array(), port: 0, channels: 0 });
+const on = (device: string, library: string) => ({
+  device,
+  library,
+  uniqueId: new Uint8Array(),
+  port: 0,
+  channels: 0,
+  ncclHosts: [],
+});
 
 describe('findPeerMismatch', () => {
   it('accepts homogeneous ranks', () => {

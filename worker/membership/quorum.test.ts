@@ -46,7 +46,7 @@ const hello = (rank: number, changes: Partial<Hello> = {}): QuorumEvent => ({
 
 /** Peer info of a CPU rank. */
 const peerInfoOf = (rank: number): PeerInfo => {
-  return { device: 'cpu', library: '', uniqueId: Uint8Array.of(rank), port: rank, channels: 1 };
+  return { device: 'cpu', library: '', uniqueId: Uint8Array.of(rank), port: rank, channels: 1, ncclHosts: [] };
 };
 const peerInfo = (rank: number, changes: Partial<PeerInfo> = {}): QuorumEvent =>
   message(rank, { $case: 'peerInfo', value: { ...peerInfoOf(rank), ...changes } });
@@ -72,6 +72,7 @@ const message = (rank: number, m: (QuorumEvent & { kind: 'message' })['message']
   rank,
   message: m,
 });
+const noFaults = ranks.map((r) => message(r, { $case: 'linkReport', value: { unreachable: [], downAdapters: [] } }));
 const joined = [...ranks.map((r) => hello(r)), ...ranks.map((r) => peerInfo(r))];
 const training = () =>
   play(group(4), [
@@ -226,8 +227,12 @@ describe('transition', () => {
     const beats = ranks.map((r) => message(r, { $case: 'heartbeat', value: { step: r === 2 ? 0 : 1, losses: [] } }));
     const timeout: Abort = { class: 'allReduceTimeout', message: 'gradients did not come within 60 s' };
     const abortOf = (before: readonly QuorumEvent[], abort = timeout) => {
-      const { effects } = play(group(4), [...before, message(0, { $case: 'abort', value: abort })], training());
-      const [found] = broadcasts(effects);
+      const { effects } = play(
+        group(4),
+        [...before, message(0, { $case: 'abort', value: abort }), ...noFaults],
+        training(),
+      );
+      const found = broadcasts(effects).at(-1);
       return found?.$case === 'abort' ? found.value : assert.fail('nothing happened');
     };
     assert.equal(abortOf(beats).blamedRank, 2);
@@ -271,7 +276,7 @@ describe('transition', () => {
     const word = fc.oneof(fc.constantFrom('done', ...Object.getOwnPropertyNames(Object.prototype)), fc.string());
     const classOf = (sent: string) => {
       const abort = message(1, { $case: 'abort', value: { class: sent, blamedRank: 1, message: 'm' } });
-      const { quorum } = play(group(4), [abort], training());
+      const { quorum } = play(group(4), [abort, ...noFaults], training());
       return quorum.phase === 'aborted' ? quorum.abort.class : assert.fail('the attempt was not aborted');
     };
     const failures = Object.keys(failureMessages).filter((name) => name !== 'done');
@@ -298,10 +303,53 @@ describe('an error of an adapter', () => {
     const failure = message(1, { $case: 'abort', value: { class: 'networkFailed', message: 'mlx5_0 gave up' } });
     const after = (alive: number[]) => {
       const heartbeats = alive.map((rank) => message(rank, { $case: 'heartbeat', value: { step: rank, losses: [] } }));
-      const { quorum } = play(group(4), [...heartbeats, failure], play(group(4), joined).quorum, 1000);
+      const checking = play(group(4), [...heartbeats, failure], play(group(4), joined).quorum, 1000).quorum;
+      const answers = alive.map((rank) => noFaults[rank]!);
+      const { quorum } = play(group(4), [{ kind: 'tick' }], play(group(4), answers, checking, 4900).quorum, 5100);
       return quorum.phase === 'aborted' && [quorum.abort.class, quorum.abort.blamedRank];
     };
     assert.deepEqual(after(ranks), ['networkFailed', undefined]);
     assert.deepEqual(after([0, 1, 3]), ['peerLost', 2]);
+  });
+});
+
+describe('a check of the links', () => {
+  const timeout: Abort = { class: 'allReduceTimeout', message: 'no gradients' };
+  const abortOf = (rank: number, value: Abort) => message(rank, { $case: 'abort', value });
+  const lost = (rank: number): QuorumEvent => ({ kind: 'lost', rank, message: 'closed' });
+  const reports = ranks.map((rank) => {
+    const unreachable = rank < 2 ? [{ rank: 2, host: '10.9.0.3' }] : [];
+    return message(rank, { $case: 'linkReport', value: { unreachable, downAdapters: [] } });
+  });
+  const outcome = ({ quorum }: { quorum: Quorum }) =>
+    quorum.phase === 'aborted' ? [quorum.abort.class, quorum.abort.blamedRank] : quorum.phase;
+  const after = (...events: QuorumEvent[]) => outcome(play(group(4), [abortOf(1, timeout), ...events], training()));
+
+  it('holds back the abort until the last report', () => {
+    assert.equal(after(...reports.slice(1)), 'diagnosing');
+    assert.deepEqual(after(...reports), ['networkFailed', 2]);
+  });
+
+  it('ignores the consequences of the failure, such as a NaN from an aborted all-reduce', () => {
+    const nan = abortOf(3, { class: 'nonFinite', blamedRank: 3, message: 'NaN' });
+    assert.deepEqual(after(nan, { kind: 'stopRequest', rank: 0, afterStep: 9 }, ...reports), ['networkFailed', 2]);
+  });
+
+  it('blames a rank that is killed meanwhile, but not one that exits after its report', () => {
+    assert.deepEqual(after(...reports.slice(0, 3), lost(3)), ['peerLost', 3]);
+    assert.deepEqual(after(lost(1)), ['allReduceTimeout', undefined]);
+  });
+
+  it('ends after 4 s if a rank does not answer', () => {
+    const patient = { ...group(4), heartbeatTimeoutMs: 30_000 };
+    const waiting = play(patient, [abortOf(1, timeout)], training()).quorum;
+    assert.equal(outcome(play(patient, [{ kind: 'tick' }], waiting, 3999)), 'diagnosing');
+    assert.deepEqual(outcome(play(patient, [{ kind: 'tick' }], waiting, 4001)), ['allReduceTimeout', undefined]);
+  });
+
+  it('is skipped if the suspect of a timeout has stopped sending heartbeats', () => {
+    const blamed = abortOf(1, { ...timeout, blamedRank: 3 });
+    assert.deepEqual(outcome(play(group(4), [blamed], training(), 1000)), ['allReduceTimeout', 3]);
+    assert.equal(outcome(play(group(4), [blamed], training(), 100)), 'diagnosing');
   });
 });

@@ -1,8 +1,9 @@
 import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
+import { blame, linkCheckMs, mayBeOfNetwork } from './blame.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
-import type { Abort, Done, Hello, PeerInfo, Ready, Rejection, Stop } from './generated/control.ts';
+import type { Abort, Done, Hello, LinkReport, PeerInfo, Ready, Rejection, Stop } from './generated/control.ts';
 import { findPeerMismatch } from './mismatch.ts';
 
 /*
@@ -20,12 +21,15 @@ import { findPeerMismatch } from './mismatch.ts';
  * Synchronous training needs every rank. The first rank that fails, misses heartbeats or differs from rank 0 aborts the
  * attempt and is named in the abort. The operator then starts the next attempt, whose number fences out stale ranks.
  *
+ * If the network may have caused a failure, the abort waits in the phase `diagnosing` until every rank has checked its
+ * links, or for a few seconds at most. See blame.ts.
+ *
  * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and the
  * attempt ends if it is lost. Each rank sends four messages at startup, then only heartbeats.
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 10;
+export const protocolVersion = 11;
 
 /**
  * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:
@@ -54,6 +58,9 @@ interface Joined {
   /** Number of completed steps. */
   step: number;
   peerInfo?: PeerInfo;
+  /** Whether it has reported a failure, after which it may exit at any time. */
+  hasFailed?: boolean;
+  links?: LinkReport;
 }
 
 type ByRank<T> = ReadonlyMap<number, T>;
@@ -64,6 +71,7 @@ export type Quorum = { joined: ByRank<Joined> } & (
   | { phase: 'calibrating'; constants: ByRank<LinkConstants> }
   | { phase: 'preparing'; ready: ByRank<Ready> }
   | { phase: 'training'; done: ByRank<Done>; stop: Stop | undefined }
+  | { phase: 'diagnosing'; failure: Abort; deadlineMs: number }
   | { phase: 'completed' }
   | { phase: 'aborted'; abort: Abort }
 );
@@ -100,6 +108,8 @@ export const emptyQuorum: Quorum = { phase: 'joining', joined: new Map() };
 export function transition(group: Group, quorum: Quorum, event: QuorumEvent, nowMs: number): Transition {
   if (event.kind === 'hello') return hello(group, quorum, event.hello, nowMs);
   if (isTerminal(quorum)) return unchanged(quorum);
+  if (event.kind === 'message') record(quorum, event.rank, event.message, nowMs);
+  if (quorum.phase === 'diagnosing' && event.kind !== 'paused') return diagnose(group, quorum, event, nowMs);
   switch (event.kind) {
     case 'message':
       return message(group, quorum, event.rank, event.message, nowMs);
@@ -152,6 +162,15 @@ function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefin
   return rejectWith(`rank ${hello.rank} has joined already, as another process or over another connection`);
 }
 
+function record({ joined }: Quorum, rank: number, { $case: kind, value }: LaterMessage, nowMs: number): void {
+  const known = joined.get(rank);
+  if (known === undefined) return;
+  known.lastSeenMs = nowMs;
+  if (kind === 'heartbeat') known.step = value.step;
+  if (kind === 'abort') known.hasFailed = true;
+  if (kind === 'linkReport') known.links = value;
+}
+
 /** Messages for another phase are late or duplicated, and are ignored. */
 function message(
   group: Group,
@@ -160,12 +179,8 @@ function message(
   { $case: kind, value }: LaterMessage,
   nowMs: number,
 ): Transition {
-  const known = quorum.joined.get(rank);
-  if (known === undefined) return unchanged(quorum);
-  known.lastSeenMs = nowMs;
-  if (kind === 'heartbeat') known.step = value.step;
-  if (kind === 'abort' && value.class === 'networkFailed') return networkFailed(group, quorum, value, nowMs);
-  if (kind === 'abort') return blame(quorum, value);
+  if (!quorum.joined.has(rank)) return unchanged(quorum);
+  if (kind === 'abort') return failed(group, quorum, rank, value, nowMs);
   if (kind === 'peerInfo' && quorum.phase === 'joining') return peerInfo(group, quorum, rank, value);
   if (kind === 'constants' && quorum.phase === 'calibrating') return constants(group, quorum, rank, value);
   if (kind === 'ready' && quorum.phase === 'preparing') return ready(group, quorum, rank, value);
@@ -294,34 +309,47 @@ function missingRanks(group: Group, quorum: Quorum): { ranks: number[]; what: st
     case 'preparing':
       return { ranks: without(quorum.ready), what: 'finished planning' };
     case 'training':
+    case 'diagnosing':
     case 'completed':
     case 'aborted':
       return undefined;
   }
 }
 
-/**
- * Aborts the attempt after a member's failure. A GPU cannot identify the rank that stalled an all-reduce or contributed
- * a NaN. In that case a lagging rank is blamed: either the others are waiting for it, or its own NaN stopped it one
- * step earlier.
- */
-function blame(quorum: Quorum, { class: className, blamedRank, message: text }: Abort): Transition {
-  const cause = parseFailureClass(className);
-  const maxStep = Math.max(...[...quorum.joined.values()].map(({ step }) => step));
-  const behind = [...quorum.joined].filter(([, { step }]) => step < maxStep).map(([rank]) => rank);
-  if (blamedRank !== undefined || cause === 'peerLost' || behind.length === 0) {
-    return abort(quorum, cause, blamedRank, text);
-  }
-  const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;
-  return abort(quorum, cause, Math.min(...behind), `${late}: ${text}`);
+/** Aborts the attempt after a member's failure, or first has the links checked. */
+function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowMs: number): Transition {
+  const { joined } = quorum;
+  // A suspect that has also stopped sending heartbeats explains the failure, and would not answer.
+  const silentMs = nowMs - (joined.get(failure.blamedRank ?? rank)?.lastSeenMs ?? nowMs);
+  const isSilent = silentMs > 3 * heartbeatIntervalMs(group.worldSize, group.heartbeatTimeoutMs);
+  if (isSilent || !mayBeOfNetwork(failure, rank)) return conclude(group, quorum, failure, nowMs);
+  const deadlineMs = nowMs + linkCheckMs.total;
+  return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }
 
-/** Over RDMA, a lost node looks like a broken link, and the adapters may give up before the heartbeat timeout. */
-function networkFailed(group: Group, quorum: Quorum, { message: text }: Abort, nowMs: number): Transition {
-  const [rank] =
-    [...quorum.joined].find(([, { lastSeenMs }]) => nowMs - lastSeenMs > group.heartbeatTimeoutMs / 3) ?? [];
-  if (rank === undefined) return abort(quorum, 'networkFailed', undefined, text);
-  return abort(quorum, 'peerLost', rank, `rank ${rank} has stopped sending heartbeats, and ${text}`);
+/** Later failures are consequences of the first. Only a rank that disappears without a word is a better explanation. */
+function diagnose(
+  group: Group,
+  quorum: Quorum & { phase: 'diagnosing' },
+  event: QuorumEvent,
+  nowMs: number,
+): Transition {
+  const { joined, failure, deadlineMs } = quorum;
+  if (event.kind === 'lost' && !joined.get(event.rank)?.hasFailed)
+    return abort(quorum, 'peerLost', event.rank, event.message);
+  const isOver = event.kind === 'lost' || nowMs > deadlineMs || joined.values().every(({ links }) => links);
+  return isOver ? conclude(group, quorum, failure, nowMs) : unchanged(quorum);
+}
+
+function conclude(group: Group, quorum: Quorum, failure: Abort, nowMs: number): Transition {
+  const members = [...quorum.joined].map(([rank, { step, links, lastSeenMs }]) => {
+    return { rank, step, links, isSilent: nowMs - lastSeenMs > group.heartbeatTimeoutMs / 3 };
+  });
+  const cause = blame(
+    failure,
+    members.sort((a, b) => a.rank - b.rank),
+  );
+  return abort(quorum, parseFailureClass(cause.class), cause.blamedRank, cause.message);
 }
 
 /** Parses a failure class from the wire. Unrecognized values become `unknown`. */

@@ -70,7 +70,7 @@ async function openChannels(
   });
   channels.onFailure(onFailure);
   return {
-    peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ...channels.endpoint },
+    peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ncclHosts: [], ...channels.endpoint },
     sizes: sizes.cpu,
     connect: async (ranks) => {
       await channels.connect(
@@ -99,7 +99,7 @@ function openNccl(
     throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
   }
   return {
-    peerInfo: { ...device, port: 0, channels: 0 },
+    peerInfo: { ...device, port: 0, channels: 0, ncclHosts: fabric?.().hosts ?? [] },
     sizes: sizes.gpu,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');

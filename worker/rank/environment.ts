@@ -2,7 +2,7 @@ import { accessSync, constants, fstatSync } from 'node:fs';
 import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
-import { configVariable, metricsPortVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
+import { configVariable, metricsPortVariable, ncclIpVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
 import type { Address } from '../communication/transport/connector.ts';
 import { defaultCacheDirectory } from '../engine/xla/executable-cache.ts';
 
@@ -17,6 +17,8 @@ export interface Environment {
   process: number | undefined;
   /** The address that servers bind to. */
   podIp: string;
+  /** The address of NCCL's default interface. On Kubernetes, `podIp` is a wildcard that does not identify one. */
+  ncclIp: string | undefined;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
   metricsPort: number;
@@ -50,6 +52,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     config: env[configVariable],
     process: process === undefined ? undefined : Number(process),
     podIp: podIp ?? wildcardAddress(),
+    ncclIp: env[ncclIpVariable] ?? podIp,
     hostPorts: hostPorts === undefined ? undefined : (JSON.parse(hostPorts) as HostPorts),
     metricsPort: Number(env[metricsPortVariable] ?? telemetryPort),
     hostsFile: env['HAYATE_HOSTS_FILE'],

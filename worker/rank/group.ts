@@ -8,6 +8,7 @@ import { localAddressFor, parseAddress, resolver } from '../membership/hosts.ts'
 import { Member, type MemberOptions } from '../membership/member.ts';
 import { heartbeatIntervalMs, protocolVersion } from '../membership/quorum.ts';
 import { type Context, times } from './context.ts';
+import { LinkCheck } from './fabric/link-check.ts';
 import { announce } from './recovery/announce.ts';
 import type { Retained } from './retained.ts';
 
@@ -22,6 +23,7 @@ export interface Group {
   member: Member;
   credentials: Credentials;
   coordinator: Coordinator | undefined;
+  links: LinkCheck;
   /** This rank's IP address, once it has joined. Undefined on rank 0. */
   host: () => Promise<string | undefined>;
   /** The `ip:port` of rank 0, once another rank has joined. */
@@ -63,6 +65,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
     const address = formatAddress(rank0);
     return (owner) => grpcLink(address, credentials, owner);
   };
+  const links = new LinkCheck(config, context.fabric);
   const member = new Member({
     hello: { jobUid, attempt, protocolVersion, rank: config.rank, worldSize: config.worldSize },
     reach,
@@ -76,6 +79,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
       log.warn(
         `rank 0 at ${config.peers[0]} has not responded yet: ${lastError}. If all pods of the job are running, check that cluster DNS works and that no NetworkPolicy blocks traffic between them`,
       ),
+    checkLinks: () => links.run(),
     clock,
     ...handlers,
   });
@@ -85,6 +89,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
     member,
     credentials,
     coordinator,
+    links,
     host: async () => rank0 && (await localAddressFor(rank0, environment.podIp)),
     rank0: () => rank0 && formatAddress(rank0),
     close: () => {

@@ -79,7 +79,9 @@ export async function rendezvous(
   const buffer = retained.buffer ?? allocateState(layout);
   retained.buffer = undefined;
   const { saver, shards } = await openStorage(buffer);
+  group.links.connecting(ranks);
   const { built, constants: measured } = await backend.connect(ranks);
+  group.links.connected();
   const constants = await member.shareConstants(measured);
   const { order, algorithm } = config.communication;
   const { buckets, awaitsAll } = built;

@@ -1,4 +1,4 @@
-import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
+import { exitCodes, type FailureClass, linkDown } from '@hayate/crds/exit-codes.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -49,8 +49,12 @@ const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureCla
 export function terminationOf(error: unknown): Termination {
   if (error instanceof WorkerError) return error.termination;
   if (error instanceof NonFiniteError) return { ...named('nonFinite', error.code, error), step: error.step };
-  if (error instanceof MembershipError)
-    return { ...named(error.code, error.code, error), ...(error.rootClass && { rootClass: error.rootClass }) };
+  if (error instanceof MembershipError) {
+    const { code, blamedRank, rootClass } = error;
+    // The operator avoids the node of a worker that reports this reason.
+    const reason = code === 'networkFailed' && blamedRank !== undefined ? linkDown : code;
+    return { ...named(code, reason, error), ...(rootClass && { rootClass }) };
+  }
   if (error instanceof AllReduceError) return named(allReduceClasses[error.code], error.code, error);
   if (error instanceof PortInUseError) return named('configuration', 'portInUse', error);
   if (error instanceof StorageError) {

@@ -7,6 +7,7 @@ import {
   encodeWorkerConfig,
   labels,
   metricsPortVariable,
+  ncclIpVariable,
   type WorkerConfig,
 } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
@@ -74,7 +75,10 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     // The scheduler keeps pods with the same host ports apart only if they declare them.
     ...(isOnHost ? allReduce.map((containerPort) => ({ containerPort, protocol: 'TCP' })) : []),
   ];
-  const variables = isOnHost ? [{ name: metricsPortVariable, value: String(metrics) }] : [];
+  const variables = [
+    ...(resourceName === '' ? [] : [{ name: ncclIpVariable, valueFrom: { fieldRef: { fieldPath: 'status.podIP' } } }]),
+    ...(isOnHost ? [{ name: metricsPortVariable, value: String(metrics) }] : []),
+  ];
   const probe = (path: string) => ({
     httpGet: { path, port: metrics, scheme: 'HTTP' },
     periodSeconds: probeSeconds,

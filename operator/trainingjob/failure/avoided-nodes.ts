@@ -1,3 +1,4 @@
+import { linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
@@ -21,7 +22,9 @@ const ambiguous: ReadonlySet<string> = new Set<CauseClass>([
 ]);
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
-  return kind === 'deviceFailed' || kind === 'engineMissing' || reason === 'UnexpectedAdmissionError';
+  return (
+    kind === 'deviceFailed' || kind === 'engineMissing' || reason === 'UnexpectedAdmissionError' || reason === linkDown
+  );
 }
 
 function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {

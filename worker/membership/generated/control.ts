@@ -106,6 +106,7 @@ export interface MemberMessage {
     | { readonly $case: "validationReport"; readonly value: ValidationReport }
     | { readonly $case: "warning"; readonly value: Warning }
     | { readonly $case: "gather"; readonly value: Gather }
+    | { readonly $case: "linkReport"; readonly value: LinkReport }
     | undefined;
 }
 
@@ -122,6 +123,7 @@ export interface CoordinatorMessage {
     | { readonly $case: "completed"; readonly value: Completed }
     | { readonly $case: "validationDecision"; readonly value: ValidationDecision }
     | { readonly $case: "gather"; readonly value: Gather }
+    | { readonly $case: "checkLinks"; readonly value: CheckLinks }
     | undefined;
 }
 
@@ -165,7 +167,11 @@ export interface PeerInfo {
     | SnapshotOffer
     | undefined;
   /** The number of shards of the state. Absent if it is replicated. */
-  readonly shards?: number | undefined;
+  readonly shards?:
+    | number
+    | undefined;
+  /** The IP addresses of NCCL's socket interfaces. Empty if the all-reduce uses `host`. */
+  readonly ncclHosts: readonly string[];
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -244,6 +250,22 @@ export interface Abort {
   /** The rank that failed first, if known. */
   readonly blamedRank?: number | undefined;
   readonly message: string;
+}
+
+/** The all-reduce has failed, possibly because of the network. Every member answers with a LinkReport. */
+export interface CheckLinks {
+}
+
+/** What a member has found broken in the network of the all-reduce. */
+export interface LinkReport {
+  readonly unreachable: readonly PeerAddress[];
+  /** Its own RDMA adapters whose port has gone down. */
+  readonly downAdapters: readonly string[];
+}
+
+export interface PeerAddress {
+  readonly rank: number;
+  readonly host: string;
 }
 
 /** A problem that does not stop training, for the job's status. See crds/warnings.ts. */
@@ -938,6 +960,9 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "gather":
         Gather.encode(message.body.value, writer.uint32(90).fork()).join();
         break;
+      case "linkReport":
+        LinkReport.encode(message.body.value, writer.uint32(98).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1043,6 +1068,14 @@ export const MemberMessage: MessageFns<MemberMessage> = {
             message.body = { $case: "gather", value: Gather.decode(reader, reader.uint32()) };
             continue;
           }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.body = { $case: "linkReport", value: LinkReport.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1095,6 +1128,9 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
         break;
       case "gather":
         Gather.encode(message.body.value, writer.uint32(90).fork()).join();
+        break;
+      case "checkLinks":
+        CheckLinks.encode(message.body.value, writer.uint32(98).fork()).join();
         break;
     }
     return writer;
@@ -1199,6 +1235,14 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
             }
 
             message.body = { $case: "gather", value: Gather.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 12: {
+            if (tag !== 98) {
+              break;
+            }
+
+            message.body = { $case: "checkLinks", value: CheckLinks.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -1417,6 +1461,7 @@ function createBasePeerInfo(): PeerInfo {
     host: undefined,
     snapshot: undefined,
     shards: undefined,
+    ncclHosts: [],
   };
 }
 
@@ -1445,6 +1490,9 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     if (message.shards !== undefined) {
       writer.uint32(64).uint32(message.shards);
+    }
+    for (const v of message.ncclHosts) {
+      writer.uint32(74).string(v!);
     }
     return writer;
   },
@@ -1524,6 +1572,14 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.shards = reader.uint32();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.ncclHosts.push(reader.string());
             continue;
           }
         }
@@ -2203,6 +2259,155 @@ export const Abort: MessageFns<Abort> = {
             }
 
             message.message = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseCheckLinks(): CheckLinks {
+  return {};
+}
+
+export const CheckLinks: MessageFns<CheckLinks> = {
+  encode(_: CheckLinks, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CheckLinks {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCheckLinks() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseLinkReport(): LinkReport {
+  return { unreachable: [], downAdapters: [] };
+}
+
+export const LinkReport: MessageFns<LinkReport> = {
+  encode(message: LinkReport, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.unreachable) {
+      PeerAddress.encode(v!, writer.uint32(10).fork()).join();
+    }
+    for (const v of message.downAdapters) {
+      writer.uint32(18).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LinkReport {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLinkReport() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.unreachable.push(PeerAddress.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.downAdapters.push(reader.string());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePeerAddress(): PeerAddress {
+  return { rank: 0, host: "" };
+}
+
+export const PeerAddress: MessageFns<PeerAddress> = {
+  encode(message: PeerAddress, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.rank !== 0) {
+      writer.uint32(8).uint32(message.rank);
+    }
+    if (message.host !== "") {
+      writer.uint32(18).string(message.host);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PeerAddress {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePeerAddress() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.rank = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.host = reader.string();
             continue;
           }
         }

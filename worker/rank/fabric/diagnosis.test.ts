@@ -13,7 +13,16 @@ const connected = (name: string, nodes = 2) => [
 const adapter = { name: 'mlx5_0', isActive: true, isEfa: false };
 const host: RdmaHost = { hasDevice: true, adapters: [adapter], hasVerbs: true, memlockBytes: Infinity };
 const evidence = (changes: Partial<Evidence>): Evidence => {
-  return { rank: 3, workers: 2, requireRdma: false, log: connected('Socket'), settings: {}, host, ...changes };
+  return {
+    rank: 3,
+    workers: 2,
+    requireRdma: false,
+    log: connected('Socket'),
+    settings: {},
+    hosts: [],
+    host,
+    ...changes,
+  };
 };
 
 describe('diagnose', () => {

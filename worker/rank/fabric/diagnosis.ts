@@ -16,6 +16,8 @@ export interface Evidence {
   /** Lines of NCCL's log, oldest first. The patterns here are from NCCL 2.32. */
   log: readonly string[];
   settings: NcclSettings;
+  /** The IP addresses of NCCL's socket interfaces. */
+  hosts: string[];
   host: RdmaHost;
 }
 
@@ -55,6 +57,15 @@ export function diagnose(evidence: Evidence): Diagnosis {
   if (!host.hasDevice) return healthy;
   const message = `${fallback} although its pod has an RDMA device, which makes the all-reduce several times slower: ${likelyCause(evidence)}`;
   return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
+}
+
+/** The active RDMA adapters that NCCL may use between nodes. A plugin does not list them, so then it is all. */
+export function activeAdapters(evidence: Evidence): string[] {
+  const { name: network, nodes } = diagnose(evidence).network;
+  if (nodes === 1 || network === 'Socket') return [];
+  const listed = lastMatch(evidence, /NET\/IB : Using(.+)/);
+  const used = evidence.host.adapters.filter(({ name }) => listed?.includes(`]${name}:`) ?? true);
+  return used.filter(({ isActive }) => isActive).map(({ name }) => name);
 }
 
 /**

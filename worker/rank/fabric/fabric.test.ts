@@ -12,7 +12,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { readNcclSettings, readRdmaHost, socketInterface } from './host.ts';
+import { readNcclSettings, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, type NcclSettings, userLogWriter } from './nccl-log.ts';
 
 describe("a rank's fabric", () => {
@@ -99,5 +99,26 @@ describe("a rank's fabric", () => {
     const interfaces = { br0: [{ address: '172.17.0.1' }], eth1: [{ address: 'fd00::7' }, { address: '10.0.0.7' }] };
     const selected = ['10.0.0.7', 'fd00::7', '::'].map((address) => socketInterface(address, interfaces));
     assert.deepEqual(selected, ['=eth1', '=eth1', undefined]);
+  });
+
+  it('finds the addresses of the interfaces that NCCL_SOCKET_IFNAME selects', () => {
+    const interfaces = {
+      lo: [{ address: '127.0.0.1' }],
+      eth1: [{ address: '10.0.0.7' }, { address: 'fd00::7' }],
+      eth10: [{ address: 'fe80::1' }, { address: 'fd01::7' }],
+      cali0: [{ address: 'fe80::2' }],
+    };
+    const found = ['eth1', '=eth1', '=lo,eth10', '^lo', '^=eth1,eth', '', undefined].map((ifname) =>
+      socketHosts(ifname, interfaces).join(),
+    );
+    assert.deepEqual(found, [
+      '10.0.0.7,fd01::7',
+      '10.0.0.7',
+      '127.0.0.1,fd01::7',
+      '10.0.0.7,fd01::7',
+      '127.0.0.1,fd01::7',
+      '',
+      '',
+    ]);
   });
 });

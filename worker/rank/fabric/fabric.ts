@@ -3,7 +3,7 @@ import { hostname, networkInterfaces, tmpdir } from 'node:os';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Evidence } from './diagnosis.ts';
-import { readNcclSettings, readRdmaHost, socketInterface } from './host.ts';
+import { readNcclSettings, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, userLogWriter } from './nccl-log.ts';
 
 /** Collects what is known about this rank's network so far. */
@@ -13,7 +13,7 @@ export type Fabric = () => Evidence;
  * Configures NCCL through `process.env`, and follows its log until the process exits. Call it on the main thread before
  * NCCL is loaded: only there does `process.env` reach native libraries.
  */
-export function prepareFabric(config: WorkerConfig, podIp: string): Fabric {
+export function prepareFabric(config: WorkerConfig, podIp: string | undefined): Fabric {
   const settings = readNcclSettings(process.env, '/');
   const file = path.join(tmpdir(), `hayate-nccl-${randomUUID()}.log`);
   const log = new NcclLog(file, settings, userLogWriter(settings, hostname(), process.pid));
@@ -21,12 +21,14 @@ export function prepareFabric(config: WorkerConfig, podIp: string): Fabric {
   Object.assign(process.env, logVariables(settings, file));
   const selected = settings['NCCL_SOCKET_IFNAME'] ? undefined : socketInterface(podIp, networkInterfaces());
   if (selected !== undefined) process.env['NCCL_SOCKET_IFNAME'] = selected;
+  const hosts = socketHosts(selected ?? settings['NCCL_SOCKET_IFNAME'], networkInterfaces());
   return () => ({
     rank: config.rank,
     workers: config.worldSize / config.processesPerWorker,
     requireRdma: config.communication.requireRdma === true,
     log: log.read(),
     settings,
+    hosts,
     host: readRdmaHost('/'),
   });
 }

@@ -16,6 +16,8 @@ export interface RdmaHost {
 }
 
 const ipcLockCapability = 1n << 14n;
+/** NCCL uses no more than these. */
+const maxSocketInterfaces = 16;
 
 /** Reads /dev, /sys and /proc under `root`. */
 export function readRdmaHost(root: string): RdmaHost {
@@ -53,12 +55,26 @@ export function readNcclSettings(env: NcclSettings, root: string): NcclSettings 
  * would take the first interface, which on the host's network may be a bridge or a rail that has no route to them.
  */
 export function socketInterface(
-  podIp: string,
+  podIp: string | undefined,
   interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
 ): string | undefined {
   const [name] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
   // Without the equals sign, eth1 would also match eth10.
   return name === undefined ? undefined : `=${name}`;
+}
+
+/** The first routable address of each interface that an NCCL_SOCKET_IFNAME selects, such as `^=docker0,lo` or `eth`. */
+export function socketHosts(
+  ifname: string | undefined,
+  interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
+): string[] {
+  const [, excludes, isExact, names] = /^(\^?)(=?)(.+)/.exec(ifname ?? '') ?? [];
+  if (names === undefined) return [];
+  const matches = (name: string) => names.split(',').some((each) => (isExact ? name === each : name.startsWith(each)));
+  return Object.entries(interfaces)
+    .filter(([name]) => matches(name) !== Boolean(excludes))
+    .flatMap(([, all]) => all?.find(({ address }) => !address.startsWith('fe80:'))?.address ?? [])
+    .slice(0, maxSocketInterfaces);
 }
 
 /** The text of a file, or '' if it cannot be read. */

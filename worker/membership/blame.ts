@@ -1,0 +1,85 @@
+/*
+ * Finds the rank that is at fault for a failure. A rank whose all-reduce hangs knows only that it waited, and NCCL does
+ * not even say for whom. Rank 0 therefore compares what it knows about all ranks. See ADR 44.
+ */
+import { rankNames } from '../format.ts';
+import type { Abort, LinkReport } from './generated/control.ts';
+
+/** The timeout of a probe, which lets TCP send a lost SYN again, and how long rank 0 waits for all reports. */
+export const linkCheckMs = { probe: 2500, total: 4000 };
+
+/** What rank 0 knows about a rank. */
+export interface Observed {
+  rank: number;
+  /** Number of completed steps. */
+  step: number;
+  /** Whether it has missed heartbeats for a good part of their timeout. */
+  isSilent: boolean;
+  /** Undefined if it was not asked, or has not answered. */
+  links?: LinkReport | undefined;
+}
+
+/**
+ * Whether a broken link could have caused the failure that `rank` reports. On CPUs, a rank that a peer's timeout has
+ * blamed reports itself as lost, and that report may arrive first.
+ */
+export function mayBeOfNetwork({ class: cause, blamedRank }: Abort, rank: number): boolean {
+  if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
+  return cause === 'allReduceTimeout' || cause === 'networkFailed';
+}
+
+/** The root cause of the first failure of an attempt. `members` are in the order of their ranks. */
+export function blame(failure: Abort, members: readonly Observed[]): Abort {
+  const { class: cause, blamedRank, message } = failure;
+  const fault = downAdapter(members) ?? cutLink(members);
+  if (fault !== undefined)
+    return { ...fault, class: 'networkFailed', message: `${fault.message}. The first error was: ${message}` };
+  if (blamedRank !== undefined || cause === 'peerLost') return failure;
+  // A lost node looks like a broken link, and the all-reduce may give up before the heartbeat timeout.
+  const silent = members.find(({ isSilent }) => isSilent)?.rank;
+  if (silent !== undefined && (cause === 'networkFailed' || cause === 'allReduceTimeout')) {
+    const text = `rank ${silent} has stopped sending heartbeats, and ${message}`;
+    return { class: 'peerLost', blamedRank: silent, message: text };
+  }
+  if (cause === 'networkFailed') return failure;
+  // Either the others are waiting for a lagging rank, or its own NaN stopped it one step earlier.
+  const maxStep = Math.max(...members.map(({ step }) => step));
+  const behind = members.filter(({ step }) => step < maxStep).map(({ rank }) => rank);
+  if (behind.length === 0) return failure;
+  const late = `${rankNames(behind)} had not finished step ${maxStep}, which others had`;
+  return { class: cause, blamedRank: behind[0], message: `${late}: ${message}` };
+}
+
+type Fault = Omit<Abort, 'class'>;
+
+const advice = 'check the adapters, cables and switch ports';
+
+function downAdapter(members: readonly Observed[]): Fault | undefined {
+  const [first, ...others] = members.filter(({ links }) => links !== undefined && links.downAdapters.length > 0);
+  if (first === undefined) return undefined;
+  const names = first.links!.downAdapters.join(', ');
+  const also = others.length === 0 ? '' : `, as have ports at ${rankNames(others.map(({ rank }) => rank))}`;
+  const message = `the port of ${names} on the node of rank ${first.rank} has gone down${also}; ${advice}`;
+  return { blamedRank: first.rank, message };
+}
+
+/**
+ * A probe fails if the link of either end is cut. A rank is therefore blamed only if it is the one end that all failed
+ * probes have in common, which takes at least three nodes.
+ */
+function cutLink(members: readonly Observed[]): Fault | undefined {
+  // A node that has not answered rank 0 either is lost as a whole.
+  const alive = new Set(members.filter(({ links }) => links !== undefined).map(({ rank }) => rank));
+  const probes = members
+    .flatMap(({ rank: from, links }) => links?.unreachable.map(({ rank: to, host }) => ({ from, to, host })) ?? [])
+    .filter(({ to }) => alive.has(to));
+  const [first] = probes;
+  if (first === undefined) return undefined;
+  const common = [first.from, first.to].filter((rank) => probes.every(({ from, to }) => from === rank || to === rank));
+  const listed = probes.slice(0, 4).map(({ from, to, host }) => `rank ${from} cannot reach rank ${to} at ${host}`);
+  const evidence = `${listed.join(', ')}${probes.length > 4 ? ` and ${probes.length - 4} more` : ''}; ${advice}`;
+  if (common.length === 1)
+    return { blamedRank: common[0], message: `the node of rank ${common[0]} is cut off: ${evidence}` };
+  const ends = [...new Set(probes.flatMap(({ from, to }) => [from, to]))].sort((a, b) => a - b);
+  return { message: `the network is cut between the nodes of ${rankNames(ends)}: ${evidence}` };
+}

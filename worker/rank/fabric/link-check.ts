@@ -1,0 +1,82 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { linkCheckMs } from '../../membership/blame.ts';
+import type { LinkReport, PeerAddress, PeerInfo } from '../../membership/generated/control.ts';
+import { activeAdapters } from './diagnosis.ts';
+import type { Fabric } from './fabric.ts';
+
+type Place = Pick<WorkerConfig, 'rank' | 'worldSize' | 'processesPerWorker'>;
+
+/**
+ * Finds what has broken in the network of the all-reduce since it connected. The first rank of each worker checks its
+ * RDMA ports and probes the next two workers, so the cost does not grow with the job. See ADR 44.
+ */
+export class LinkCheck {
+  readonly #place: Place;
+  readonly #fabric: Fabric | undefined;
+  readonly #reaches: typeof isReachable;
+  /** The addresses of each probed worker. */
+  #peers: PeerAddress[][] = [];
+  #watched: PeerAddress[] = [];
+  #adapters: string[] = [];
+
+  constructor(place: Place, fabric: Fabric | undefined, reaches = isReachable) {
+    this.#place = place;
+    this.#fabric = place.rank % place.processesPerWorker === 0 ? fabric : undefined;
+    this.#reaches = reaches;
+  }
+
+  /** Until the ranks are connected, only the first address of a worker is known to be needed. */
+  connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts'>[]): void {
+    this.#peers = probedRanks(this.#place).map((rank) => {
+      const { host, ncclHosts } = ranks[rank]!;
+      return (ncclHosts.length > 0 || host === undefined ? ncclHosts : [host]).map((each) => ({ rank, host: each }));
+    });
+    this.#watched = this.#peers.flatMap((addresses) => addresses.slice(0, 1));
+  }
+
+  /** Records what works, so that an unused port or a firewall that drops the probes is not blamed for a later hang. */
+  connected(): void {
+    this.#adapters = this.#activeAdapters();
+    this.#watched = [];
+    for (const peer of this.#peers.flat())
+      void this.#reaches(peer.host).then((isReached) => isReached && this.#watched.push(peer));
+  }
+
+  async run(): Promise<LinkReport> {
+    const active = this.#activeAdapters();
+    const failed = this.#watched.map(async (peer) => ((await this.#reaches(peer.host)) ? [] : [peer]));
+    const downAdapters = this.#adapters.filter((name) => !active.includes(name));
+    return { unreachable: (await Promise.all(failed)).flat(), downAdapters };
+  }
+
+  #activeAdapters(): string[] {
+    return this.#fabric === undefined ? [] : activeAdapters(this.#fabric());
+  }
+}
+
+/** With two, every worker is probed by two others, which tells its link from theirs. */
+function probedRanks({ rank, worldSize, processesPerWorker }: Place): number[] {
+  if (rank % processesPerWorker !== 0) return [];
+  const distances = [processesPerWorker, 2 * processesPerWorker].filter((distance) => distance < worldSize);
+  return distances.map((distance) => (rank + distance) % worldSize);
+}
+
+/** The discard port. A refusal proves a route as well as a connection does, and disturbs no listener of NCCL. */
+const probePort = 9;
+
+/** Other errors, such as too many open files, say nothing about the network. */
+const noRoute = /^E(?:HOST|NET)(?:UNREACH|DOWN)$/;
+
+async function isReachable(host: string): Promise<boolean> {
+  const socket = connect(probePort, host).unref();
+  const answer = once(socket, 'connect').then(
+    () => true,
+    ({ code = '' }: NodeJS.ErrnoException) => !noRoute.test(code),
+  );
+  // If the event loop was busy, the timer fires before an answer that has long arrived is read.
+  const timeout = sleep(linkCheckMs.probe, undefined, { ref: false }).then(() => setImmediate(false));
+  return await Promise.race([answer, timeout]).finally(() => socket.destroy());
+}
