@@ -7,6 +7,7 @@ import torch
 import transformers
 from document import print_document
 from train import attempt, measure
+from transformers.integrations.flex_attention import flex_attention_forward
 
 
 def build_model(case, attention, device, is_mixed):
@@ -21,6 +22,21 @@ def build_model(case, attention, device, is_mixed):
 
     # PEFT keeps the adapters of a bfloat16 model in float32.
     return peft.get_peft_model(model, peft.LoraConfig(r=case["loraRank"], target_modules="all-linear"))
+
+
+def compile_regions(model):
+    """Like torchtitan, compiles each block and the loss. That takes seconds, and the whole model several minutes."""
+    base = model.get_base_model() if hasattr(model, "get_base_model") else model
+    if base.config.model_type == "bert":
+        return model.compile(dynamic=False)
+    for module in [*base.model.layers, base.model.norm]:
+        module.compile(dynamic=False)
+    base.loss_function = torch.compile(base.loss_function, dynamic=False)
+
+
+def flex_attention(module, query, key, value, *args, **kwargs):
+    """Under autocast, rotary embeddings leave queries and keys in float32."""
+    return flex_attention_forward(module, query.to(value.dtype), key.to(value.dtype), value, *args, **kwargs)
 
 
 def build_batch(case, vocabulary_size, device):
@@ -40,12 +56,11 @@ def measure_attention(options, attention, device):
     batch = build_batch(options.case, model.config.vocab_size, device)
     trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
     optimizer = torch.optim.AdamW(trained, lr=1e-5, fused=True)
-    torch.compiler.reset()
-    compiled = torch.compile(model)
+    compile_regions(model)
 
     def step():
         with torch.autocast(device.type, torch.bfloat16, enabled=is_mixed):
-            loss = compiled(**batch).loss
+            loss = model(**batch).loss
         loss.backward()
         torch.nn.utils.clip_grad_norm_(trained, 1.0)
         optimizer.step()
@@ -67,6 +82,8 @@ def main():
         parser.error("QLoRA is measured only in Hayate; add --memory-budget 12Gi")
     options.batch, options.warm_up, options.windows = options.case["batchSize"], 5, 1
     device = torch.device("cuda" if options.device == "gpu" else "cpu")
+    torch._dynamo.config.recompile_limit = 64
+    transformers.AttentionInterface.register("flex_attention", flex_attention)
     results = [
         attempt(attention, lambda: measure_attention(options, attention, device))
         for attention in options.attentions.split(",")
