@@ -4,7 +4,7 @@ import { isBuiltin } from 'node:module';
 import path from 'node:path';
 import type { ProgramSource } from './load.ts';
 import { provided } from './provided-packages.ts';
-import { referencesIn } from './references.ts';
+import { referencesIn, stripTypesQuietly } from './references.ts';
 import { resolveAsNode, typeScriptSource } from './resolution.ts';
 
 /** A source file of a training program, with the imports and data files that it references. */
@@ -87,4 +87,23 @@ export function sourceFiles({ module }: ProgramSource, workingDirectory: string)
       sha256: createHash('sha256').update(text).digest('hex'),
     }))
     .sort((a, b) => (a.file < b.file ? -1 : 1));
+}
+
+/** Returns a message for each TypeScript file that Node cannot run: it strips types, but does not compile enums. */
+export function typeProblems(files: readonly string[]): string[] {
+  return files.filter((file) => /\.[cm]?tsx?$/.test(file)).flatMap(typeProblem);
+}
+
+function typeProblem(file: string): string[] {
+  if (file.endsWith('x')) return [`${file}: Node cannot run .tsx files; rename it to .ts`];
+  try {
+    stripTypesQuietly(file, readFileSync(file, 'utf8'));
+    return [];
+  } catch (error) {
+    const { message, stack = '', code } = error as NodeJS.ErrnoException;
+    const location = stack.startsWith(file) ? stack.slice(0, stack.indexOf('\n')) : file;
+    const isUntranslated = code === 'ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX';
+    const advice = isUntranslated ? '; write it in plain JavaScript, since Node only strips types' : '';
+    return [`${location}: ${message.replace(/ in strip-only mode$/, '')}${advice}`];
+  }
 }

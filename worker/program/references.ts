@@ -1,6 +1,7 @@
 import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path';
 import { parse } from 'es-module-lexer';
+import { override } from '../engine/override.ts';
 import type { Reference } from './resolution.ts';
 
 /** The dependencies found in one source file. */
@@ -79,15 +80,15 @@ function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
 /** Returns the source unchanged if it is JavaScript, or if Node cannot strip its types. */
 function stripTypes(file: string, source: string): string {
   if (!file.endsWith('ts')) return source;
-  // Keeps Node's ExperimentalWarning for this function out of the CLI's output and the workers' logs.
-  // oxlint-disable-next-line typescript/unbound-method
-  const { emitWarning } = process;
-  process.emitWarning = () => {};
   try {
-    return stripTypeScriptTypes(source);
+    return stripTypesQuietly(file, source);
   } catch {
     return source;
-  } finally {
-    process.emitWarning = emitWarning;
   }
+}
+
+/** `stripTypeScriptTypes` without Node's ExperimentalWarning, which would be in the CLI's output and workers' logs. */
+export function stripTypesQuietly(file: string, source: string): string {
+  using _quiet = override(process, { emitWarning() {} });
+  return stripTypeScriptTypes(source, { sourceUrl: file });
 }

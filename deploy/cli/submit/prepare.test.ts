@@ -2,10 +2,9 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { programFiles } from '@hayate/worker/program/program-files.ts';
+import { programFiles, typeProblems } from '@hayate/worker/program/program-files.ts';
 import { readManifests } from '../manifest.ts';
 import { type Prepared, prepare, type Submission } from './prepare.ts';
-import { typeProblems } from './strip-types.ts';
 
 describe('prepare', () => {
   let root: string;

@@ -4,7 +4,7 @@ import { nameSuffix } from '@hayate/local/api/backend.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
-import { programFiles } from '@hayate/worker/program/program-files.ts';
+import { programFiles, typeProblems } from '@hayate/worker/program/program-files.ts';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { logTail } from '../format.ts';
@@ -18,7 +18,6 @@ import { applyAll } from './apply.ts';
 import { contextFlags, nextSteps } from './next-steps.ts';
 import { prepare, type Submission } from './prepare.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
-import { typeProblems } from './strip-types.ts';
 
 /** `configuration`: ConfigMaps and Secrets from the same files. */
 type SubmitRequest = Omit<CommandOf<'submit'>, 'files'> & Manifests;

@@ -1,4 +1,4 @@
-import { lstatSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
+import { mkdirSync, readFileSync, renameSync, rmSync, symlinkSync } from 'node:fs';
 import { dirname, join, relative } from 'node:path';
 import { type HostPorts } from '@hayate/crds/host-ports.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
@@ -92,14 +92,9 @@ function makeWorkDirectory(directory: RunDirectory, pod: Pod): string {
   return path;
 }
 
-/** Atomically replaces `path` with a symlink. An existing directory is renamed to `<path>.1`, `<path>.2` and so on. */
+/** Atomically replaces `path` with a symlink. */
 function link(path: string, target: string): void {
   mkdirSync(dirname(path), { recursive: true });
-  if (lstatSync(path, { throwIfNoEntry: false })?.isDirectory() === true) {
-    let number = 1;
-    while (lstatSync(`${path}.${number}`, { throwIfNoEntry: false }) !== undefined) number += 1;
-    renameSync(path, `${path}.${number}`);
-  }
   const made = `${path}.new`;
   rmSync(made, { recursive: true, force: true });
   symlinkSync(relative(dirname(path), target), made);
