@@ -86,22 +86,23 @@ describe('3 × 2 ranks on emulated nodes @gpu', function () {
         configure(`ip link add ${own} up type veth peer name ${other}`, `ip link set ${other} up`);
         configure(`ip address add ${address(node)}`);
       }
-      const envByWorker = nodes.map((node) => ({
+      const envOf = (node: number) => ({
         ...onNode(node),
         NCCL_SOCKET_IFNAME: `=fabric${node}`,
         // CPUs all-reduce at the pod's address, and rank 0's is also that of the control plane.
         ...(isDryRun && node > 0 && { HAYATE_POD_IP: `10.9.0.${node + 1}` }),
-      }));
+      });
       // NCCL also has to connect within timeoutSeconds.
       const limits = { timeoutSeconds: 20, startupSeconds: 150 };
-      const job = { ...images, ...inOneWorker(2), ...limits, worldSize: 6, envByWorker };
-      const workers = rig.start({ ...job, steps: long.steps!, parameters: long.parameters! });
+      const job = () => ({ ...images, ...inOneWorker(2), ...limits, worldSize: 6, envByWorker: nodes.map(envOf) });
+      const workers = rig.start({ ...job(), steps: long.steps!, parameters: long.parameters! });
       await workers[0]!.waitForOutput(/wrote .*step-/);
       configure(`ip address del ${address(1)}`);
       const cutMs = performance.now();
       const ends = await Promise.all(workers.map(({ ended }) => ended));
       const seconds = Math.max(...ends.map(({ atMs }) => atMs - cutMs)) / 1000;
-      console.log(`      after ${seconds.toFixed(1)} s: ${ends[1]!.termination?.message}`);
+      // inNamespaces passes on only stderr.
+      console.error(`      after ${seconds.toFixed(1)} s: ${ends[1]!.termination?.message}`);
       assert.deepEqual(
         ends.map(({ code, termination }) => [code, termination?.reason, termination?.blamedRank]),
         [
@@ -114,8 +115,9 @@ describe('3 × 2 ranks on emulated nodes @gpu', function () {
       for (const { termination } of ends)
         assert.match(termination!.message, /the node of rank 2 is cut off: rank 0 cannot reach rank 2 at 10.9.0.2/);
       configure(`ip address add ${address(1)}`);
+      await restartMps();
       const saved = Number(/step-(\d+)/.exec(rig.checkpoints().pop()!)![1]);
-      const resumed = await complete(rig, { ...job, attempt: 2, steps: saved + 5 });
+      const resumed = await complete(rig, { ...job(), attempt: 2, steps: saved + 5 });
       assert.match(resumed.workers[0]!.output, new RegExp(`from step ${saved} `));
     }),
   );
