@@ -85,7 +85,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   program: 'the training program failed, and would fail again; correct it',
   peerLost: 'lost a peer; another rank failed first',
   allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
-  networkFailed: 'could not reach the other ranks through the network of the GPUs, although none had failed',
+  networkFailed: 'could not reach the other ranks through the network of the all-reduce, although none had failed',
   outOfMemory: 'ran out of device memory; set a lower memory.budget, lower globalBatchSize, or use more workers',
   memoryPlanInfeasible: 'the memory plan does not fit its budget',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',

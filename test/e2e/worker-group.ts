@@ -90,7 +90,7 @@ export class WorkerProcess {
     const log = path.join(directory, `termination-${rank}`);
     writeFileSync(log, '');
     const [program, ...args] = [...enter, process.execPath, main];
-    this.#child = spawn(program!, args, {
+    this.#child = spawn(program, args, {
       cwd,
       env: {
         PATH: process.env['PATH'] ?? '',

@@ -1,6 +1,6 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
-import type { AllReducePlan, Bucket } from '../communication/types.ts';
+import type { Bucket } from '../communication/types.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
@@ -23,7 +23,7 @@ export interface StepOptions {
   /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
   maxSkippedSteps?: number | undefined;
   /** Defaults to one rank. */
-  ranks?: Pick<AllReducePlan, 'worldSize' | 'order'> & { ranksPerPod?: number };
+  ranks?: { worldSize: number; ranksPerPod?: number };
   /** Defaults to `None`. The others need XLA, and reduce gradients in f32. See ADR 35. */
   sharding?: ShardingKind | undefined;
   /** Overrides the default bucket sizes. */

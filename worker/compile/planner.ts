@@ -160,7 +160,7 @@ export class Planner {
    * Undefined if there is none.
    */
   async fewestRanks(budgetBytes: number): Promise<number | undefined> {
-    const { sharding = 'Auto', ranks = { worldSize: 1, order: 'Priority' } } = this.#request;
+    const { sharding = 'Auto', ranks = { worldSize: 1 } } = this.#request;
     if (this.#target.compiler === undefined || sharding === 'None') return undefined;
     const { ranksPerPod = 1 } = ranks;
     const smallest = (await this.search.smallest()).strategy;

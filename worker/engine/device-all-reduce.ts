@@ -1,7 +1,6 @@
 import type { Transfer } from '../communication/transfer-times.ts';
-import type { LinkConstants, Phase } from '../communication/types.ts';
+import type { Phase } from '../communication/types.ts';
 import type { CommunicationBuffer } from './computation.ts';
-import type { Diagnostics } from './diagnostics.ts';
 import type { Handle } from './tensor.ts';
 
 /** Cancellation flag and timeout for waits on other ranks. */
@@ -11,8 +10,6 @@ export interface AllReduceWatchdog {
   /** Timeout per bucket, after which the all-reduce fails with `allReduceTimeout`. */
   timeoutMs: number;
 }
-
-export type DeviceClock = Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'>;
 
 export interface DevicePlace {
   rank: number;
@@ -47,8 +44,6 @@ export interface DeviceAllReduce {
    * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
    */
   connect(uniqueId: Uint8Array, place: DevicePlace, watch: AllReduceWatchdog): void;
-  /** Measures the links. All ranks call it after connecting. `maxBytes` is the largest bucket. Throws like `check`. */
-  calibrate(clock: DeviceClock, place: { rank: number; worldSize: number }, maxBytes: number): LinkConstants;
   /**
    * Allocates zeroed `f32` or `bf16` gradient buffers, and invalidates earlier ones. The buffers may be donated, and
    * belong to the all-reduce.

@@ -118,7 +118,7 @@ async function predictOn(
       maxSkippedSteps: training.maxSkippedSteps,
       gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
       compilation: compileOptions(job.name, env),
-      ranks: { worldSize: ranks, ranksPerPod: workers.processesPerWorker, order: communication.order },
+      ranks: { worldSize: ranks, ranksPerPod: workers.processesPerWorker },
     };
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];

@@ -69,8 +69,9 @@ HayateJobRestartingFrequently: |-
   - `evicted`, `podDeleted`: the pods were preempted, or their nodes were drained. Raise the job's priority, or wait.
   - `credentials`: the job's Secret was replaced. The operator issues a new one. Check who can write Secrets in the
     namespace.
-  - `networkFailed`: all ranks were alive, but an RDMA adapter reported an error or a route was missing. The message has
-    the adapter and the peer's address. Check their links and switch ports.
+  - `networkFailed`: all ranks were alive, but their network failed. With the reason `LinkDown`, the failure's node is cut
+    off, and this job avoids it for an hour. The message has the adapters or addresses. Check their links and switch
+    ports.
   - `allReduceTimeout`, `peerLost`: the network between workers is slow or blocked, possibly by a NetworkPolicy. If a rank
     was silent, consider raising `communication.heartbeatTimeoutSeconds`.
   - `dataUnavailable`: the data server or volume is slow or unreachable. If it is only slow, raise

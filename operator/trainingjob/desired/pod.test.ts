@@ -85,6 +85,12 @@ describe('desiredPod', () => {
     assert.deepEqual(worker?.env?.at(-1), { name: 'HAYATE_METRICS_PORT', value: '29603' });
   });
 
+  it("tells a GPU worker its pod's address, by which it selects NCCL's interface", () => {
+    const [worker] = desiredPod(jobWith({ resourceName: 'nvidia.com/gpu' }), 0, 1, 'w:1').spec.containers;
+    const valueFrom = { fieldRef: { fieldPath: 'status.podIP' } };
+    assert.deepEqual(worker?.env?.at(-1), { name: 'HAYATE_NCCL_IP', valueFrom });
+  });
+
   it('uses the default image if the template has none', () => {
     const [worker] = desiredPod(jobWith({}), 0, 1, 'w:1').spec.containers;
     assert.deepEqual([worker?.name, worker?.image, worker?.resources], ['worker', 'w:1', undefined]);

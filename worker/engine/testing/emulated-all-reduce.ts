@@ -70,7 +70,6 @@ export class EmulatedAllReduce {
       library: 'none',
       getUniqueId: () => new Uint8Array(),
       connect: () => {},
-      calibrate: () => assert.fail('the emulated all-reduce has no link'),
       allocate: (types) => engine.compiler?.allocateGradients(types) ?? [],
       startFromHost: (bucket, values) => {
         host().outgoing(bucket).set(values);

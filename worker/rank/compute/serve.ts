@@ -14,6 +14,7 @@ import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import { calibrateDevices } from '../../engine/calibrate-devices.ts';
 import type { DeviceAllReduce } from '../../engine/device-all-reduce.ts';
 import type { Engine, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
@@ -153,7 +154,7 @@ class Compute {
       singleRank: worldSize === 1,
       maxSkippedSteps: training.maxSkippedSteps,
       rank: config.rank,
-      ranks: { worldSize, ranksPerPod: config.processesPerWorker, order: communication.order },
+      ranks: { worldSize, ranksPerPod: config.processesPerWorker },
       gradientType: communication.gradientPrecision === 'BFloat16' ? 'bf16' : 'f32',
       compilation: { store: this.#store, onProgress: (progress) => this.#post({ kind: 'compiling', progress }) },
     });
@@ -198,7 +199,8 @@ class Compute {
     const allReduce = deviceAllReduce(engine);
     const { kind, shards } = training.sharding;
     allReduce.connect(uniqueId, kind === 'Hybrid' ? { ...config, shards } : config, watch);
-    const constants = allReduce.calibrate(engine, config, Math.max(...training.buckets.map(bucketBytes)));
+    const maxBytes = Math.max(...training.buckets.map(bucketBytes));
+    const constants = calibrateDevices(engine, allReduce, config.worldSize, maxBytes);
     this.#post({ kind: 'connected', constants });
   }
 

@@ -15,7 +15,7 @@ interface Cluster {
   down?: readonly string[];
 }
 
-/** Runs the checks of all ranks, which connect in the state `before` unless it is undefined, and returns the verdict. */
+/** Checks the links of all ranks in the state `after`. They have connected in the state `before`, if it is given. */
 async function verdict(nodes: number, gpus: number, before: Cluster | undefined, after: Cluster, network = 'IB') {
   let cluster = before ?? after;
   const worldSize = nodes * gpus;
