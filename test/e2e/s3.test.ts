@@ -126,6 +126,12 @@ describe('a job in S3 @e2e', function () {
     const bytes = Uint8Array.from({ length: 3 << 20 }, (_, at) => at % 251);
     await storage.write(`${directory}/a.bin`, [bytes]);
     assert.deepEqual(await readRange(new S3File(`${directory}/a.bin`, storage), 7, bytes.length), bytes.slice(7));
+    // The token cache must notice other content, even of the same size and within the same second.
+    const versionOf = async (text: string) => {
+      await storage.write(`${directory}/b.txt`, [Buffer.from(text)]);
+      return await new S3File(`${directory}/b.txt`, storage).version();
+    };
+    assert.notEqual(await versionOf('one'), await versionOf('two'));
     await assert.rejects(new S3File(`${directory}/*.bin`, storage).size(), /no such object; .* globs are not expanded/);
     const credentials = { accessKeyId: 'test', secretAccessKey: 'rotated' };
     const denied = new S3Storage({ timeoutMs: () => 60_000 }, { ...server.config, credentials });

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
-import { existsSync, globSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, mkdtempSync, readFileSync, truncateSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
+import { HubServer } from '../../worker/model-files/hugging-face/testing/hub-server.ts';
 import { S3Storage } from '../../worker/storage/s3.ts';
 import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
 import { engineEnvOf } from './engine-env.ts';
@@ -94,6 +95,32 @@ describe('workers with a sharded state @native', function () {
       assert.ok(kernel.every((value, at) => value === (at % outputs) * inputs + Math.floor(at / outputs)));
     } finally {
       await s3.close();
+    }
+  });
+
+  it('name a rank that is killed while the others send and forward its pieces @long', async () => {
+    const [inputs, outputs] = [2050, 2100];
+    const header = safetensorsHeader([{ name: 'fc.weight', shape: [outputs, inputs] }], {});
+    const folder = mkdtempSync(`${rig.directory}/model-`);
+    writeFileSync(`${folder}/model.safetensors`, Buffer.concat([header, Buffer.alloc(4 * inputs * outputs)]));
+    const hub = new HubServer(folder);
+    try {
+      const from = `${await hub.listen()}/test/fc/resolve/main/model.safetensors`;
+      const job = { program: programNamed('from-pytorch'), parameters: { from, inputs, outputs }, env };
+      const workers = rig.start({ ...job, worldSize: 5, sharding: 'Full', startupSeconds: 250 });
+      // Rank 2 reads most of the file, and reaches rank 4 through rank 3.
+      const killOnValues: HubServer['fault'] = (content, response) => {
+        if (content.length > 2 ** 23) workers[4]!.signal('SIGKILL');
+        else hub.fault = killOnValues;
+        response.end(content);
+      };
+      hub.fault = killOnValues;
+      for (const worker of workers.slice(0, 4)) {
+        const { termination } = await worker.ended;
+        assert.deepEqual([termination?.class, termination?.blamedRank], ['peerLost', 4], worker.output);
+      }
+    } finally {
+      hub.close();
     }
   });
 

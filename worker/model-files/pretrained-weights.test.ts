@@ -5,9 +5,13 @@ import path from 'node:path';
 import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { writeFrozen } from '../checkpoint/frozen.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import { quantizeNf4 } from '../engine/nf4.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { matchMessages } from './initial-weights.ts';
-import { loadPretrainedWeights, matchPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
+import { matchPretrainedWeights, type WeightSourceContext } from './pretrained-weights.ts';
+import { materialize } from './testing/materialize.ts';
 
 const tensor = (name: string, number: number) => ({ name, shape: [1], data: Float32Array.of(number) });
 
@@ -36,10 +40,10 @@ describe('weights of an earlier job', () => {
   after(() => rm(context.checkpoints, { recursive: true }));
 
   it('come from its last checkpoint, with frozen weights and without optimizer state', async () => {
-    assert.deepEqual(await loadPretrainedWeights('job:base', context), [
-      tensor('head/bias', 10),
-      tensor('stem/bias', 1),
-    ]);
+    const tensors = [tensor('head/bias', 10), tensor('stem/bias', 1)];
+    const model = { topology: {}, weights: tensors.map(({ name }) => ({ name, layersName: name })) };
+    const { sources, unused } = await matchPretrainedWeights({ source: 'job:base', context }, { tensors }, model);
+    assert.deepEqual([[...sources.values()], unused], [tensors, []]);
   });
 
   it('come from the previous checkpoint if the last is damaged, and the report says so', async () => {
@@ -53,10 +57,38 @@ describe('weights of an earlier job', () => {
     assert.match(matchMessages(match, 'job:base')[1]!, /those of step 10, because \S+step-11.safetensors is unusable/);
   });
 
+  it('are dequantized for a model that does not quantize them', async () => {
+    const [name, shape] = ['fc/kernel', [2, 2]];
+    // NF4 has the levels −1, 0 and 1, so these values are exact.
+    const packed = quantizeNf4(Float32Array.of(3, 0, -3, 3));
+    const weights = [{ name, layersName: name }];
+    const mapping = { name, keys: ['fc.weight'], layout: 'transposed', role: 'backbone', quantized: shape } as const;
+    const pretrained = { source: undefined, config: {}, adapterConfig: undefined, files: {}, weights: [mapping] };
+    const state = { step: 1, tensors: [{ name, shape: [packed.length], data: packed }] };
+    const content = encodeCheckpoint('nf4', state, (await digestState(state)).tensors, {
+      model: { topology: {}, weights, pretrained },
+    });
+    await defaultStorage.write(`${context.checkpoints}/nf4/1/step-1.safetensors`, content);
+    const job = { namespace: 'team', name: 'qlora', uid: 'nf4' };
+    await writeFile(`${context.checkpoints}/nf4/job.json`, JSON.stringify(job));
+
+    const load = async (model: SavedModel, layout: StateLayout) => {
+      const { sources } = await matchPretrainedWeights({ source: 'job:qlora', context }, layout, model);
+      return (await materialize(sources.get(name)!)).data;
+    };
+    const floats = await load({ topology: {}, weights }, { tensors: [{ name, shape }] });
+    assert.deepEqual(floats, Float32Array.of(3, -3, 0, 3));
+    assert.deepEqual(await load({ topology: {}, weights, pretrained }, state), packed);
+  });
+
   it('are reported as missing, with the directory that was searched', async () => {
     const elsewhere = { ...context, job: { namespace: 'other', uid: 'new' } };
     await assert.rejects(
-      loadPretrainedWeights('job:base', elsewhere),
+      matchPretrainedWeights(
+        { source: 'job:base', context: elsewhere },
+        { tensors: [] },
+        { topology: {}, weights: [] },
+      ),
       /no earlier job base of namespace other has a checkpoint in .*hayate-earlier.*; .* checkpoint\.volumeClaimName/,
     );
   });

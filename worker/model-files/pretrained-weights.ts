@@ -9,10 +9,10 @@ import { StorageError } from '../storage/storage-error.ts';
 import type { DownloadProgress } from './hugging-face/hub/repository.ts';
 import { matchStateDict, openStateDict } from './hugging-face/load-weights.ts';
 import { matchWeights, type WeightMatch } from './initial-weights.ts';
-import { matchQuantized } from './quantized-weights.ts';
+import type { TrainedModel } from './layers-format.ts';
+import { dequantized, matchQuantized } from './quantized-weights.ts';
 import { readModel } from './read-model.ts';
 import { readWeights } from './read-weights.ts';
-import type { ModelTensor } from './source-tensor.ts';
 
 /** Context for resolving the path or job name in `initialWeights`. */
 export interface WeightSourceContext {
@@ -43,8 +43,11 @@ export async function matchPretrainedWeights(
     const stateDict = await openStateDict(pretrained.source, onProgress, readsParts);
     return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
   }
-  let checkpoint: WeightMatch['checkpoint'];
-  const file = await loadPretrainedWeights(source, context, (chosen) => (checkpoint = chosen));
+  const job = jobIn(source);
+  const { model, checkpoint } = job === undefined ? {} : await modelOfJob(job, context);
+  const file = model
+    ? [...dequantized(model, quantized.keys()).tensors.values()]
+    : await readWeights(source, context.program);
   // Those of an earlier job's checkpoint may be quantized already.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return {
@@ -53,34 +56,18 @@ export async function matchPretrainedWeights(
   };
 }
 
-/**
- * Opens the weights of an `initialWeights` source. Throws ProgramError if that fails.
- * @param onCheckpoint told which checkpoint of a job is used
- */
-export async function loadPretrainedWeights(
-  source: string,
-  context: WeightSourceContext,
-  onCheckpoint?: (checkpoint: WeightMatch['checkpoint']) => void,
-): Promise<ModelTensor[]> {
-  const job = jobIn(source);
-  return job === undefined
-    ? await readWeights(source, context.program)
-    : await weightsOfJob(job, context, onCheckpoint);
-}
-
-async function weightsOfJob(
+/** The newest usable checkpoint of an earlier job. Throws ProgramError if it has none. */
+async function modelOfJob(
   name: string,
   { checkpoints: directory, job: current }: WeightSourceContext,
-  onCheckpoint?: (checkpoint: WeightMatch['checkpoint']) => void,
-): Promise<ModelTensor[]> {
+): Promise<Pick<WeightMatch, 'checkpoint'> & { model: TrainedModel }> {
   const job = await earlierJob(directory, { ...current, name }, defaultStorage);
   const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
   const problems: string[] = [];
   for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     try {
       const { model, step } = await readModel(path, defaultStorage);
-      onCheckpoint?.({ step, passedOver: problems[0] });
-      return model.layers.weights.flatMap((weight) => model.tensors.get(weight.name) ?? []);
+      return { model, checkpoint: { step, passedOver: problems[0] } };
     } catch (error) {
       if (error instanceof StorageError && error.code !== 'unusable') throw error;
       problems.push((error as Error).message);

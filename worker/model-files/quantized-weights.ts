@@ -32,9 +32,13 @@ function quantized({ transposed, ...stored }: SourceTensor): SourceTensor {
   return converted(inPytorchOrder, nf4Shape(stored.shape), quantizeNf4);
 }
 
-/** The weights that training has used, which differ from the pretrained ones by the error of quantization. */
-export function dequantized(model: TrainedModel): TrainedModel {
+/**
+ * The weights that training has used, which differ from the pretrained ones by the error of quantization.
+ * @param kept the names of the matrices that stay in NF4
+ */
+export function dequantized(model: TrainedModel, kept: Iterable<string> = []): TrainedModel {
   const shapes = quantizedShapes(model.layers.pretrained);
+  for (const name of kept) shapes.delete(name);
   const tensors = [...model.tensors].map(([name, tensor]) => {
     const shape = shapes.get(name);
     return [name, shape ? converted(tensor, shape, (packed) => dequantizeNf4(packed, shape)) : tensor] as const;

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
+import { wholeTensor } from '../checkpoint/shards.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
 import { tf } from '../engine/tf.ts';
-import { planReads, readPiece } from './sharded-reading.ts';
+import { matchStateDict } from './hugging-face/load-weights.ts';
+import { planReads, readPieces } from './sharded-reading.ts';
 import type { SourceTensor } from './source-tensor.ts';
 
 import '../engine/tfjs/cpu.ts';
@@ -25,6 +27,38 @@ describe('the ranks that share initial weights', () => {
       reads.map((own) => own.map(({ first, end }) => [first, end])),
       [[[0, 60]], [[60, 90]], [[90, 120]]],
     );
+  });
+
+  it('read a tensor once that initializes a tied head, an embedding and their copies in a reference model', async () => {
+    let valuesRead = 0;
+    const data = Float32Array.of(1, 2, 3, 4, 5, 6);
+    async function* chunks({ first, end } = { first: 0, end: 6 }) {
+      valuesRead += end - first;
+      yield data.subarray(first, end);
+    }
+    const embedding = { name: 'embed', keys: ['embed.weight'], layout: 'same', role: 'saved' } as const;
+    const head = {
+      ...embedding,
+      name: 'head',
+      keys: ['lm_head.weight'],
+      tiedTo: 'embed.weight',
+      layout: 'transposed',
+    } as const;
+    const weights = [embedding, head, { ...embedding, name: 'reference/embed', isReference: true }];
+    const state = allocateState({
+      tensors: weights.map(({ name }) => ({ name, shape: name === 'head' ? [2, 3] : [3, 2] })),
+    });
+    const file = [{ name: 'embed.weight', shape: [3, 2], chunks }];
+    const { sources } = await matchStateDict('model', state, { weights, config: {} }, file);
+    for (const index of [0, 1])
+      for (const read of planReads([...sources.values()], { index, count: 2 }, 3))
+        for await (const piece of readPieces(read))
+          await distribute(piece, state.tensors.find(({ name }) => name === piece.name)!, wholeTensor, undefined);
+    assert.deepEqual(
+      state.tensors.map((tensor) => tensor.data),
+      [data, Float32Array.of(1, 3, 5, 2, 4, 6), data],
+    );
+    assert.equal(valuesRead, 6);
   });
 
   it('read each stored value once, about equally many each, and end with their shards', async () => {
@@ -56,7 +90,8 @@ describe('the ranks that share initial weights', () => {
         // A stored row has at most 36 values.
         assert.ok(reads.reduce((sum, { first, end }) => sum + end - first, 0) <= share + Math.max(most, 36));
         for (const read of reads)
-          await distribute(await readPiece(read), state.tensors[Number(read.source.name)]!, { index, count }, send);
+          for await (const piece of readPieces(read))
+            await distribute(piece, state.tensors[Number(piece.name)]!, { index, count }, send);
       }
 
       for (const [at, { outputs, inputs, window, isTransposed, isSharded }] of specs.entries()) {

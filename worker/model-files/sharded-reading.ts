@@ -12,13 +12,18 @@ import { readTensor, type SourceTensor } from './source-tensor.ts';
 
 /** A range of a tensor's stored values. Of a transposed tensor, it has whole stored rows. */
 export interface Read extends ElementRange {
-  source: SourceTensor;
+  /** The weights that start from these values. */
+  sources: readonly SourceTensor[];
 }
 
 /** The reads of the rank that holds `shard`. Those of all shards cover each stored value once. */
 export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
-  const total = sources.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
-  const reads = sources.flatMap((source) => rangesOf(source, maxElements).map((range) => ({ ...range, source })));
+  const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
+  const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
+  const reads = groups.flatMap((group) => {
+    const strictest = group.find(({ transposed }) => transposed) ?? group[0]!;
+    return rangesOf(strictest, maxElements).map((range) => ({ ...range, sources: group }));
+  });
   let planned = 0;
   return reads.filter(({ first, end }) => {
     const middle = planned + (end - first) / 2;
@@ -43,7 +48,18 @@ function rangesOf({ shape, transposed, ranges }: SourceTensor, maxElements: numb
   }));
 }
 
-export async function readPiece({ source, first, end }: Read): Promise<Piece> {
+/** One piece for each source. */
+export async function* readPieces({ sources, ...range }: Read): AsyncGenerator<Piece> {
+  if (sources.length === 1) return yield await readPiece(sources[0]!, range);
+  const { transposed: _, ...stored } = sources[0]!;
+  const { data } = await readPiece(stored, range);
+  async function* chunks() {
+    yield new Float32Array(data.buffer);
+  }
+  for (const source of sources) yield await readPiece({ ...source, chunks }, range);
+}
+
+async function readPiece(source: SourceTensor, { first, end }: ElementRange): Promise<Piece> {
   const { name, shape, transposed } = source;
   const values = new Float32Array(end - first);
   await readTensor(source, values, first);

@@ -18,6 +18,8 @@ export type ModelTensor = StateTensor | StreamedTensor;
 export type SourceTensor = ModelTensor & {
   /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
   transposed?: { outputs: number; inputs: number };
+  /** Equal for the weights that start from the same stored values, such as those of a model and its reference. */
+  storedAs?: string;
   addend?: ModelTensor | undefined;
   ranges?: StreamedTensor['ranges'];
 };

@@ -20,7 +20,8 @@ export class S3Storage implements Storage {
   async stat(location: string): Promise<Entry | undefined> {
     try {
       const head = await this.#requests.send(location, (s3, options) => s3.headObject(parseS3(location), options));
-      return { kind: 'file', bytes: head.ContentLength ?? 0, modifiedMs: head.LastModified?.getTime() ?? 0 };
+      const { ContentLength: bytes = 0, LastModified, ETag: etag } = head;
+      return { kind: 'file', bytes, modifiedMs: LastModified?.getTime() ?? 0, etag };
     } catch (error) {
       if (isAbsent(error)) return undefined;
       throw error;

@@ -9,6 +9,8 @@ export interface Entry {
   bytes: number;
   /** On the clock of the storage. */
   modifiedMs: number;
+  /** Set by an object store. It changes with the content. */
+  etag?: string | undefined;
 }
 
 /**

@@ -24,8 +24,8 @@ export interface FileOptions {
 /** A local or remote file. IO errors are ProgramErrors, so they are never mistaken for corrupt samples. */
 export interface DataFile {
   readonly name: string;
-  /** Set if the name identifies the content, as with a commit. */
-  readonly isImmutable?: boolean;
+  /** Changes with the content. Undefined if only reading the file can tell. */
+  version?(): Promise<string | undefined>;
   size(): Promise<number>;
   /** The bytes from `start` to `end` (exclusive), or to the end of the file. */
   stream(start?: number, end?: number): AsyncIterable<Uint8Array>;
@@ -40,7 +40,8 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (/^hf:/i.test(String(file))) {
     const { url, headers: token, isImmutable } = datasetFile(String(file), dataScope().host.env);
-    return Object.assign(new HttpFile(url, { headers: token, warn: dataScope().warn }), { isImmutable });
+    const version = async () => (isImmutable ? '' : undefined);
+    return Object.assign(new HttpFile(url, { headers: token, warn: dataScope().warn }), { version });
   }
   if (isRemote(file)) {
     const url = URL.parse(String(file));
@@ -71,7 +72,11 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
       throw unreadable(error);
     }
   }
-  return { name, size, stream };
+  const version = async () => {
+    const { size: bytes, mtimeNs, ctimeNs } = statSync(name, { bigint: true });
+    return [bytes, mtimeNs, ctimeNs].join();
+  };
+  return { name, size, stream, version };
 }
 
 /** @param extensions selects the files of a directory */

@@ -24,6 +24,10 @@ export class S3File {
     return this.#bytes ?? this.#fail(`there is no such object; ${advice}`);
   }
 
+  async version(): Promise<string | undefined> {
+    return (await this.#storage.stat(this.name).catch(this.#fail))?.etag;
+  }
+
   async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
     const stop = Math.min(end, await this.size());
     for (let at = start, length = firstRangeBytes; at < stop; length = Math.min(2 * length, maxRangeBytes)) {

@@ -116,13 +116,10 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** Changes with the file's content. Not every server has a validator that does, so a remote file is read. */
+/** Changes with the file's content. Not every HTTP server has a validator that does, so its file is read. */
 async function versionOf(file: DataFile): Promise<string> {
-  if (file.isImmutable) return file.name;
-  if (!isRemote(file.name)) {
-    const { size, mtimeNs, ctimeNs } = statSync(file.name, { bigint: true });
-    return [file.name, size, mtimeNs, ctimeNs].join();
-  }
+  const known = await file.version?.();
+  if (known !== undefined) return [file.name, known].join();
   const hash = createHash('sha256');
   for await (const chunk of file.stream()) hash.update(chunk);
   return [file.name, hash.digest('hex')].join();

@@ -1,23 +1,12 @@
 import { randomUUID } from 'node:crypto';
-import {
-  accessSync,
-  constants,
-  existsSync,
-  lstatSync,
-  mkdirSync,
-  readdirSync,
-  renameSync,
-  rmSync,
-  statSync,
-  utimesSync,
-} from 'node:fs';
+import { accessSync, constants, lstatSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { cacheRoot } from '../../engine/install/cache.ts';
+import { ageMs, createOnce, touch } from '../../io/create-once.ts';
 
-/** A lock that has not been renewed for this long belongs to a process that was killed. */
-const staleLockMs = 30_000;
+/** A folder that is being filled and has not been renewed for this long belongs to a process that was killed. */
+const stalePartialMs = 600_000;
 const unusedEntryMs = 30 * 24 * 3_600_000;
 
 /** The user's cache if it is writable. In a worker pod, it is usually the temporary directory. */
@@ -43,20 +32,10 @@ interface Cache {
   clock: () => number;
 }
 
-const ageMs = (path: string, nowMs: number) => nowMs - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? nowMs);
 const remove = (path: string) => rmSync(path, { recursive: true, force: true });
 
-function touch(path: string, nowMs: number): void {
-  try {
-    utimesSync(path, new Date(nowMs), new Date(nowMs));
-  } catch {
-    // Another process has removed it, or another user owns it.
-  }
-}
-
 /**
- * Returns the folder of an entry. If it is missing, one of the processes that ask for it calls `fill`, and the others
- * wait. The lock only saves work: an entry appears by a rename, so it is complete even if two processes write it.
+ * Returns the folder of an entry. If it is missing, one of the processes that ask for it calls `fill`.
  * @param onWait called repeatedly with the folder that another process is filling
  */
 export async function cachedFolder(
@@ -66,33 +45,23 @@ export async function cachedFolder(
   onWait: (folder: string) => void = () => {},
 ): Promise<string> {
   const entry = join(root, key);
-  const lock = `${entry}.lock`;
-  while (!existsSync(entry)) {
-    try {
-      mkdirSync(lock);
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error;
-      if (ageMs(lock, clock()) > staleLockMs) remove(lock);
-      const other = readdirSync(root).find((name) => name.startsWith(`${key}.`) && name.endsWith('.partial'));
-      if (other !== undefined) onWait(join(root, other));
-      await sleep(200);
-      continue;
-    }
+  const create = async () => {
     const partial = `${entry}.${randomUUID()}.partial`;
-    const renewal = setInterval(() => [lock, partial].forEach((path) => touch(path, clock())), staleLockMs / 10);
+    const renewal = setInterval(() => touch(partial, clock()), stalePartialMs / 10);
     try {
-      if (existsSync(entry)) break;
       evict(root, clock());
       mkdirSync(partial);
       await fill(partial);
       renameSync(partial, entry);
-    } catch (error) {
-      if (!existsSync(entry)) throw error;
     } finally {
       clearInterval(renewal);
-      [partial, lock].forEach(remove);
+      remove(partial);
     }
-  }
+  };
+  await createOnce(entry, clock, create, () => {
+    const other = readdirSync(root).find((name) => name.startsWith(`${key}.`) && name.endsWith('.partial'));
+    if (other !== undefined) onWait(join(root, other));
+  });
   touch(entry, clock());
   return entry;
 }
@@ -100,6 +69,6 @@ export async function cachedFolder(
 function evict(root: string, nowMs: number): void {
   for (const name of readdirSync(root).filter((each) => /^[0-9a-f]{64}($|\..*\.partial$)/.test(each))) {
     const path = join(root, name);
-    if (ageMs(path, nowMs) > (name.endsWith('.partial') ? 20 * staleLockMs : unusedEntryMs)) remove(path);
+    if (ageMs(path, nowMs) > (name.endsWith('.partial') ? stalePartialMs : unusedEntryMs)) remove(path);
   }
 }

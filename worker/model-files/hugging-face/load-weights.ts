@@ -182,5 +182,6 @@ function concatenated(
     }
   }
   const [inputs = 1, outputs = 1] = shape.slice(-2);
-  return { name, shape, chunks, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
+  const storedAs = JSON.stringify(parts.map((part) => part.name));
+  return { name, shape, chunks, storedAs, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
 }

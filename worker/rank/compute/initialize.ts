@@ -10,7 +10,7 @@ import type { DownloadProgress } from '../../model-files/hugging-face/hub/reposi
 import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
-import { planReads, readPiece } from '../../model-files/sharded-reading.ts';
+import { planReads, readPieces } from '../../model-files/sharded-reading.ts';
 import type { SourceTensor } from '../../model-files/source-tensor.ts';
 
 export interface InitializeRequest {
@@ -77,7 +77,7 @@ async function readShare(
   const shard = (receivers && sharded(allTensors(state))[0]?.shard) ?? wholeTensor;
   const reads = planReads(sources, shard);
   for (const [at, read] of reads.entries()) {
-    await distribute(await readPiece(read), targets.get(read.source.name)!, shard, sender?.send);
+    for await (const piece of readPieces(read)) await distribute(piece, targets.get(piece.name)!, shard, sender?.send);
     onProgress((at + 1) / reads.length);
   }
 }

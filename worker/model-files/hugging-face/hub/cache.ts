@@ -1,10 +1,11 @@
 import { createHash, randomUUID } from 'node:crypto';
-import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { mkdir, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { huggingFaceHome } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import { ageMs, createOnce } from '../../../io/create-once.ts';
 
 export type Env = Readonly<Record<string, string | undefined>>;
 
@@ -21,7 +22,7 @@ const staleMs = 10 * 60_000;
 /**
  * One model in the cache of huggingface_hub (https://huggingface.co/docs/huggingface_hub/guides/manage-cache). If the
  * cache is read-only, as in a worker pod, new files go to the temporary directory. Every entry appears by a rename, so
- * concurrent and interrupted downloads need no lock.
+ * concurrent and interrupted downloads are safe.
  */
 export class HubCache {
   /** The last one is writable. */
@@ -57,8 +58,12 @@ export class HubCache {
   /** Returns the file's path. Does not read `content` if another commit has the same file. */
   async add(commit: string, file: HubFile, content: AsyncIterable<Uint8Array>): Promise<string> {
     const blob = join('blobs', file.oid);
-    if (!existsSync(this.#writable(blob)))
-      await this.#create(blob, (path) => writeFile(path, verified(file, content), { flush: true }));
+    const download = () => this.#create(blob, (path) => writeFile(path, verified(file, content), { flush: true }));
+    await mkdir(this.#writable('blobs'), { recursive: true });
+    // All ranks of a pod ask for the config and the tokenizer at once. Only one asks for the weights, and waiting for
+    // another job's download of those would show no progress.
+    if (!file.name.endsWith('.safetensors')) await createOnce(this.#writable(blob), Date.now, download);
+    else if (!existsSync(this.#writable(blob))) await download();
     return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
   }
 
@@ -101,8 +106,7 @@ async function* verified({ name, bytes, oid }: HubFile, content: AsyncIterable<U
 
 function removeStaleDownloads(blobs: string): void {
   for (const name of readdirSync(blobs).filter((each) => /^hayate-.*\.incomplete$/.test(each))) {
-    const { mtimeMs = Infinity } = statSync(join(blobs, name), { throwIfNoEntry: false }) ?? {};
-    if (Date.now() - mtimeMs > staleMs) rmSync(join(blobs, name), { force: true });
+    if (ageMs(join(blobs, name), Date.now()) > staleMs) rmSync(join(blobs, name), { force: true });
   }
 }
 

@@ -73,6 +73,12 @@ describe('a model on the Hugging Face Hub', function () {
     assert.equal(readdirSync(cached('blobs')).length, 1);
   });
 
+  it('has its small files downloaded by one of the ranks that share a cache', async () => {
+    const repositories = await Promise.all([open(), open(), open()]);
+    await Promise.all(repositories.map(({ fetch }) => fetch(['config.json'])));
+    assert.deepEqual([server.downloads, readdirSync(cached('blobs')).length], [['config.json'], 1]);
+  });
+
   it('never caches a corrupt download', async () => {
     server.fault = (content, response) => response.end(content.fill(7, 3000, 3004));
     await assert.rejects(download(), /model.safetensors has a wrong checksum/);
