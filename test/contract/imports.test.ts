@@ -36,7 +36,7 @@ const pure = [
   /^worker\/communication\/transport\/hello\.ts$/,
   /^worker\/timeline\/(recorded-step|delay-breakdown|replay|trace)\.ts$/,
   /^worker\/checkpoint\/(format|identity|shards|state|state-buffer|history)\.ts$/,
-  /^worker\/membership\/(quorum|mismatch)\.ts$/,
+  /^worker\/membership\/(blame|quorum|mismatch)\.ts$/,
   /^worker\/validation\/early-stopping\.ts$/,
   /^worker\/program\/program-error\.ts$/,
   /^worker\/(format|io\/json)\.ts$/,
