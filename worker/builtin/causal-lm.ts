@@ -15,7 +15,7 @@ import type { Tf } from '../engine/tf.ts';
 import type { BuildOptions } from '../model-files/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
-import { buildOptions, optimizer, splitOf } from './fine-tuning.ts';
+import { buildOptions, maxSkippedSamples, optimizer, splitOf } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -45,6 +45,7 @@ export default defineTraining({
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: text.training,
+  maxSkippedSamples,
   validation: {
     data: text.validation,
     onStart: true,
@@ -93,9 +94,15 @@ async function validationDocuments({ data, validationData, format }: Parameters)
   let detected: TextFormat | undefined;
   for (const file of await openFiles(validationData ?? data, textExtensions, {})) {
     for await (const { value } of readRows(file, { columns: columnsOf({ format }), sampleBy: 'line', skip() {} })) {
-      detected ??= detectFormat(value, { format });
+      let document: Document;
+      try {
+        detected ??= detectFormat(value, { format });
+        document = exampleOf(value, detected, {}) as Document;
+      } catch {
+        continue; // The dataset counts and reports it.
+      }
       if (validationData === undefined && splitOf(index++) === 'training') continue;
-      if (documents.push(exampleOf(value, detected, {}) as Document) === 3) return documents;
+      if (documents.push(document) === 3) return documents;
     }
   }
   return documents;

@@ -3,7 +3,7 @@ import { packedSamples } from '../data/text/samples.ts';
 import { ignoreIndex, type PackedDataset } from '../data/text/sequence.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
-import { buildOptions, optimizer } from './fine-tuning.ts';
+import { buildOptions, maxSkippedSamples, optimizer } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -47,6 +47,7 @@ export default defineTraining<Parameters, Targets, Logits>({
     const tokens = batchSize * (await data.describe(parameters)).shape.sequenceLength;
     return { y: { labels: new Int32Array(tokens), weights: new Float32Array(tokens) } };
   },
+  maxSkippedSamples,
   validation: {
     data: data.validation,
     metrics: [

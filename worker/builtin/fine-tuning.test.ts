@@ -127,6 +127,20 @@ describe('the built-in fine-tuning programs', function () {
     }
   });
 
+  it('causal-lm skips as many bad rows as its parameter allows, also when it chooses the length and prompts', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'hayate-skip-'));
+    try {
+      const data = join(folder, 'a.jsonl');
+      writeFileSync(data, ['{"other":1}', '{"text":1}', '{"text":"abc"}', '{"text":"defg"}'].join('\n'));
+      const parameters = { model: fixture('llama3'), data, maxNewTokens: 1 };
+      await assert.rejects(train('causal-lm', { ...parameters, maxSkippedSamples: 1 }), /line 2.*which is 1/);
+      const result = await train('causal-lm', { ...parameters, maxSkippedSamples: 2 });
+      assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'abc');
+    } finally {
+      rmSync(folder, { recursive: true });
+    }
+  });
+
   it('refuse a model for another task', async () => {
     await assert.rejects(
       train('causal-lm', { model: fixture('bert'), ...text }),

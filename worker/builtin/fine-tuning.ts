@@ -11,6 +11,7 @@ export const fineTuningParameters = z.object({
   config: z.record(z.string(), z.unknown()).optional(),
   data: z.string('must be the location of the training data'),
   validationData: z.string().optional(),
+  maxSkippedSamples: z.int().min(0).default(0),
   lora: loraConfig.optional(),
   quantization: z.literal('nf4').optional(),
   attentionDropout: probability.default(0),
@@ -35,6 +36,8 @@ export const buildOptions = ({ lora, quantization, attentionDropout }: Parameter
   quantization,
   attentionDropout,
 });
+
+export const maxSkippedSamples = (parameters: Parameters) => parameters.maxSkippedSamples;
 
 /** The defaults of the transformers Trainer. LoRA needs about ten times its learning rate. */
 export function optimizer(parameters: Parameters): OptimizerOptions {

@@ -5,7 +5,14 @@ import { subdirectories } from '../data/image/listing.ts';
 import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
-import { buildOptions, fineTuningParameters, openModel, openSplit, optimizer } from './fine-tuning.ts';
+import {
+  buildOptions,
+  fineTuningParameters,
+  maxSkippedSamples,
+  openModel,
+  openSplit,
+  optimizer,
+} from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({
   classes: z.array(z.string()).min(2).optional(),
@@ -23,6 +30,7 @@ export default defineTraining({
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: ({ parameters }) => dataset('training', parameters),
+  maxSkippedSamples,
   validation: {
     data: ({ parameters }) => dataset('validation', parameters),
     metrics: ['accuracy', 'confusionMatrix'],

@@ -4,7 +4,7 @@ import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
-import { buildOptions, openModel, optimizer } from './fine-tuning.ts';
+import { buildOptions, maxSkippedSamples, openModel, optimizer } from './fine-tuning.ts';
 import { textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -49,6 +49,7 @@ export default defineTraining({
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: data.training,
+  maxSkippedSamples,
   validation: {
     data: data.validation,
     metrics: ['accuracy', 'macroF1Score', 'confusionMatrix'],

@@ -1,6 +1,7 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { dataScope } from '../data/scope.ts';
+import { SkipBudget } from '../data/sample-error.ts';
+import { dataScope, withScope } from '../data/scope.ts';
 import type { Corpus } from '../data/text/corpus.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
@@ -80,10 +81,12 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };
     };
+    // The model is built outside of `data`, which logs the rows that are skipped.
+    const scope = { ...dataScope(), skip: new SkipBudget(parameters.maxSkippedSamples, () => {}).skip };
     if (!descriptions.has(parameters))
       descriptions.set(
         parameters,
-        open(parameters).then(({ shape, labels }) => ({ shape, labels }), withoutData),
+        withScope(scope, () => open(parameters)).then(({ shape, labels }) => ({ shape, labels }), withoutData),
       );
     return await descriptions.get(parameters)!;
   }

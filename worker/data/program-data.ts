@@ -10,7 +10,7 @@ import type {
   TfDataset,
   TrainingProgram,
 } from '../program/define.ts';
-import { asProgramError, ProgramError } from '../program/program-error.ts';
+import { asProgramError, callProgram, ProgramError, textOf } from '../program/program-error.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';
@@ -105,7 +105,7 @@ export class ProgramData implements DataSource {
 
   /** Calls the program's `data` and reads the first batch, which determines the inputs of the graph. */
   static async open(program: TrainingProgram, context: Context, options: ReadOptions = {}): Promise<ProgramData> {
-    const scope = createScope(program.maxSkippedSamples, options.warn, options.progress);
+    const scope = createScope(skipLimitOf(program, context.parameters), options.warn, options.progress);
     const { value: data, isRandom: isCallRandom } = await withScope(scope, () => callData(program, context));
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
@@ -321,6 +321,12 @@ export class ProgramData implements DataSource {
       throw asProgramError('data', error);
     }
   }
+}
+
+function skipLimitOf({ maxSkippedSamples: given = 0 }: TrainingProgram, parameters: unknown): number {
+  const limit = typeof given === 'number' ? given : callProgram('maxSkippedSamples', () => given(parameters));
+  if (Number.isInteger(limit) && limit >= 0) return limit;
+  throw new ProgramError('badBatch', `maxSkippedSamples must return an integer of at least 0, not ${textOf(limit)}`);
 }
 
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;

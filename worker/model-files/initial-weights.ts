@@ -28,6 +28,8 @@ export interface WeightMatch {
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
+  /** Set if an architecture names the layers, and not the user. */
+  hasFixedNames?: true;
   /** Set for the weights of a job. `passedOver` says why they are not those of its last checkpoint. */
   checkpoint?: { step: number; passedOver: string | undefined };
 }
@@ -96,7 +98,7 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
           `randomly initialized and never trained, since their layers have trainable: false: ${listNames(missingFrozen)}`,
         ]),
     ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${listNames(unused)}`]),
-    ...(missing.length === 0 || unused.length === 0
+    ...(missing.length === 0 || unused.length === 0 || fit.hasFixedNames
       ? []
       : ['to load a layer from the file, give it the name that the file uses']),
   ];

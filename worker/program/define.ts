@@ -344,7 +344,7 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
     context: Pick<DataContext<P>, 'parameters' | 'batchSize'>,
   ) => Pick<Batch, 'y' | 'sampleWeight'> | Promise<Pick<Batch, 'y' | 'sampleWeight'>>;
   /** How many distinct corrupt samples each rank may skip, with a warning, before the job fails. Default: 0. */
-  maxSkippedSamples?: number;
+  maxSkippedSamples?: number | ((parameters: P) => number);
   /** Default: no validation. */
   validation?: ValidationOptions<P, Y, Prediction>;
   /** Creates the callbacks, on a separate thread of rank 0, each time training starts or resumes. Default: none. */

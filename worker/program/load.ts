@@ -138,7 +138,9 @@ const programSchema = options(
       'must be a function: () => ({ onMetrics, onEnd }); validation: { everySteps, patience } stops early',
     ).optional(),
     exampleTargets: callable('must be a function: ({ batchSize }) => ({ y: new Int32Array(batchSize) })').optional(),
-    maxSkippedSamples: z.int('must be an integer').min(0, 'must be at least 0').optional(),
+    maxSkippedSamples: z
+      .union([z.int().min(0, 'must be at least 0'), z.function()], 'must be an integer, or a function that returns one')
+      .optional(),
     loss: lossSchema,
     validation: validationSchema,
   },

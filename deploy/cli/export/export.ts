@@ -41,8 +41,10 @@ export async function exportModels(
     const { format, dtype, merge } = request;
     await exportModel(directory, model, format, { dtype, merge, beforeReplacing, onFile, setting: '--output' });
     const { weights, pretrained } = model.layers;
-    const isAdapter = pretrained?.adapterConfig !== undefined && (format ?? 'huggingface') === 'huggingface';
-    const exported = isAdapter ? (merge ? 'merged model' : 'LoRA adapter') : count(weights.length, 'weight');
+    const adapted = pretrained?.adapterConfig && (merge ? 'merged model' : 'LoRA adapter');
+    // The Hugging Face format splits fused weights, and omits those of a reference model.
+    const isHuggingFace = pretrained !== undefined && (format ?? 'huggingface') === 'huggingface';
+    const exported = isHuggingFace ? (adapted ?? 'model') : count(weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;

@@ -72,7 +72,7 @@ describe('Chats and completions', () => {
     assert.deepEqual([count('<s>'), count('</s>')], [1, 1]);
   });
 
-  it('are also read in the formats of ShareGPT and Alpaca', async () => {
+  it('are also read in the formats of ShareGPT and Alpaca, and as the JSON text of a CSV cell', async () => {
     const first = async (row: object) => await (await open([row])).getItem(0);
     const expected = await first({ messages: [{ role: 'user', content: 'a\n\nb' }, assistant] });
     const conversations = [
@@ -80,6 +80,7 @@ describe('Chats and completions', () => {
       { from: 'gpt', value: 'dog' },
     ];
     assert.deepEqual(await first({ conversations }), expected);
+    assert.deepEqual(await first({ conversations: JSON.stringify(conversations) }), expected);
     assert.deepEqual(await first({ instruction: 'a', input: 'b', output: 'dog' }), expected);
   });
 

@@ -1,3 +1,4 @@
+import { parseBoundedJson } from '../../io/json.ts';
 import { isRecord } from '../../program/options.ts';
 import { textOf } from '../../program/program-error.ts';
 import { maxRowBytes } from './rows.ts';
@@ -154,7 +155,9 @@ const shareGptRoles = new Map<unknown, string>([
 ]);
 
 function messagesOf(row: Readonly<Record<string, unknown>>, column: string): Message[] {
-  const messages = row[column];
+  // A CSV file has no lists.
+  const cell = row[column];
+  const messages = typeof cell === 'string' && cell.startsWith('[') ? parseBoundedJson(cell) : cell;
   if (!Array.isArray(messages)) throw new Error(`column ${column} is not a list of messages in ${textOf(row)}`);
   return messages.map((message: unknown, at) => {
     if (!isRecord(message)) throw new Error(`message ${at + 1} is not an object with a role and a content`);

@@ -141,7 +141,14 @@ export async function matchStateDict(
     unused.delete(head);
   }
   const unusedNames = [...unused].map(({ name }) => name);
-  return { sources, matched: [...sources.keys()], missing, missingFrozen: [], unused: unusedNames };
+  return {
+    sources,
+    matched: [...sources.keys()],
+    missing,
+    missingFrozen: [],
+    unused: unusedNames,
+    hasFixedNames: true,
+  };
 }
 
 /**
