@@ -11,6 +11,7 @@ export const linkCheckMs = { probe: 2500, total: 4000 };
 /** What rank 0 knows about a rank. */
 export interface Observed {
   rank: number;
+  node?: string | undefined;
   /** Number of completed steps. */
   step: number;
   /** Whether it has missed heartbeats for a good part of their timeout. */
@@ -52,30 +53,40 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
 
 type Fault = Omit<Abort, 'class'>;
 
-const advice = 'check the adapters, cables and switch ports';
+const advice = 'check the adapters, cables, switch ports and firewalls';
+
+/** Only the first rank of a worker checks links, so it can stand in for a node that is not known. */
+const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {
-  const [first, ...others] = members.filter(({ links }) => links !== undefined && links.downAdapters.length > 0);
+  const affected = members.filter(({ links }) => links !== undefined && links.downAdapters.length > 0);
+  const [first] = affected;
   if (first === undefined) return undefined;
-  const names = first.links!.downAdapters.join(', ');
-  const also = others.length === 0 ? '' : `, as have ports at ${rankNames(others.map(({ rank }) => rank))}`;
-  const message = `the port of ${names} on the node of rank ${first.rank} has gone down${also}; ${advice}`;
+  const names = [...new Set(affected.flatMap(({ links }) => links!.downAdapters))].join(', ');
+  const nodes = new Set(affected.map(nodeOf)).size;
+  if (nodes > 1) {
+    const ranks = rankNames(affected.map(({ rank }) => rank));
+    return { message: `the ports of ${names} have gone down on ${nodes} nodes, at ${ranks}; check their switches` };
+  }
+  const message = `the port of ${names} on the node of rank ${first.rank} has gone down; check its cable and switch port`;
   return { blamedRank: first.rank, message };
 }
 
 /**
- * A probe fails if the link of either end is cut. A rank is therefore blamed only if it is the one end that all failed
+ * A probe fails if the link of either end is cut. A node is therefore blamed only if it is the one end that all failed
  * probes have in common, which takes at least three nodes.
  */
 function cutLink(members: readonly Observed[]): Fault | undefined {
   // A node that has not answered rank 0 either is lost as a whole.
-  const alive = new Set(members.filter(({ links }) => links !== undefined).map(({ rank }) => rank));
+  const alive = new Map(members.filter(({ links }) => links !== undefined).map((each) => [each.rank, nodeOf(each)]));
   const probes = members
     .flatMap(({ rank: from, links }) => links?.unreachable.map(({ rank: to, host }) => ({ from, to, host })) ?? [])
     .filter(({ to }) => alive.has(to));
   const [first] = probes;
   if (first === undefined) return undefined;
-  const common = [first.from, first.to].filter((rank) => probes.every(({ from, to }) => from === rank || to === rank));
+  const common = [first.from, first.to].filter((rank) =>
+    probes.every(({ from, to }) => [alive.get(from), alive.get(to)].includes(alive.get(rank))),
+  );
   const listed = probes.slice(0, 4).map(({ from, to, host }) => `rank ${from} cannot reach rank ${to} at ${host}`);
   const evidence = `${listed.join(', ')}${probes.length > 4 ? ` and ${probes.length - 4} more` : ''}; ${advice}`;
   if (common.length === 1)

@@ -330,6 +330,14 @@ describe('a check of the links', () => {
     assert.deepEqual(after(...reports), ['networkFailed', 2]);
   });
 
+  it('counts the workers on one node as one end', () => {
+    const placed = [...ranks.map((r) => hello(r)), ...ranks.map((r) => peerInfo(r, { node: r < 2 ? 'a' : 'b' }))];
+    assert.deepEqual(outcome(play(group(4), [...placed, abortOf(1, timeout), ...reports])), [
+      'networkFailed',
+      undefined,
+    ]);
+  });
+
   it('ignores the consequences of the failure, such as a NaN from an aborted all-reduce', () => {
     const nan = abortOf(3, { class: 'nonFinite', blamedRank: 3, message: 'NaN' });
     assert.deepEqual(after(nan, { kind: 'stopRequest', rank: 0, afterStep: 9 }, ...reports), ['networkFailed', 2]);

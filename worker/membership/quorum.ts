@@ -342,8 +342,8 @@ function diagnose(
 }
 
 function conclude(group: Group, quorum: Quorum, failure: Abort, nowMs: number): Transition {
-  const members = [...quorum.joined].map(([rank, { step, links, lastSeenMs }]) => {
-    return { rank, step, links, isSilent: nowMs - lastSeenMs > group.heartbeatTimeoutMs / 3 };
+  const members = [...quorum.joined].map(([rank, { step, links, lastSeenMs, peerInfo }]) => {
+    return { rank, node: peerInfo?.node, step, links, isSilent: nowMs - lastSeenMs > group.heartbeatTimeoutMs / 3 };
   });
   const cause = blame(
     failure,

@@ -97,8 +97,9 @@ function openNccl(
     const message = "NCCL's collectives choose their own algorithm; omit communication.algorithm or set it to Auto";
     throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
   }
+  const { hosts: ncclHosts = [], node } = fabric?.() ?? {};
   return {
-    peerInfo: { ...device, port: 0, channels: 0, ncclHosts: fabric?.().hosts ?? [] },
+    peerInfo: { ...device, port: 0, channels: 0, ncclHosts, node },
     device: 'gpu',
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');

@@ -1,3 +1,4 @@
+import { type FailureClass, failureMessages, linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
 import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-config.ts';
@@ -207,6 +208,12 @@ export function remainingSeconds(state: JobState, nowMs: number): number | undef
 
 export function isFinished(phase: Phase): phase is 'Succeeded' | 'Failed' {
   return phase === 'Succeeded' || phase === 'Failed';
+}
+
+/** What happened to a failed rank. Undefined for the classes that only the operator detects. */
+export function failureSummary({ class: cause, reason, node }: Omit<Failure, 'time'>): string | undefined {
+  if (reason === linkDown && node !== undefined) return `lost the network link of node ${node} (${linkDown})`;
+  return failureMessages[cause as FailureClass];
 }
 
 /** Root cause of the latest failed attempt: its first failure that was not caused by a peer. */

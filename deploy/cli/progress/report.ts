@@ -1,13 +1,12 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
-import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { count, memoryRequest } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
-import { isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
+import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
 import { slowdownOf, slowdownText } from './slowdown.ts';
 import { networkText } from './view.ts';
 
@@ -222,7 +221,7 @@ function restartsText(state: JobState): string {
   const last = lastRootCause(state.failures);
   if (last === undefined) return String(state.restarts);
   const who = last.rank === undefined ? (last.pod ?? 'a worker') : `rank ${last.rank}`;
-  const known = failureMessages[last.class as FailureClass];
+  const known = failureSummary(last);
   return `${state.restarts}; last cause: ${who} ${known ?? `(${last.message})`}`;
 }
 

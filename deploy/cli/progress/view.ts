@@ -1,8 +1,7 @@
-import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import type { Network } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
-import { isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
+import { failureSummary, isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
 
 const barCells = 20;
 
@@ -161,7 +160,7 @@ export function failureLines(failure: Extract<JobEvent, { event: 'failure' }>): 
   const code = failure.exitCode === undefined ? '' : `, exit code ${failure.exitCode}`;
   const step = failure.step === undefined ? '' : ` at step ${failure.step}`;
   // The class `unknown` is uninformative, so fall back to the message.
-  const known = failure.class === 'unknown' ? undefined : failureMessages[failure.class as FailureClass];
+  const known = failure.class === 'unknown' ? undefined : failureSummary(failure);
   const what = known ?? (failure.message || failure.reason);
   const more = failure.message === '' || failure.message === what ? '' : `\n${failure.message}`;
   const detail = more.replaceAll('\n', '\n  ');

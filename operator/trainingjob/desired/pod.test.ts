@@ -86,9 +86,14 @@ describe('desiredPod', () => {
   });
 
   it("tells a GPU worker its pod's address, by which it selects NCCL's interface", () => {
-    const [worker] = desiredPod(jobWith({ resourceName: 'nvidia.com/gpu' }), 0, 1, 'w:1').spec.containers;
-    const valueFrom = { fieldRef: { fieldPath: 'status.podIP' } };
-    assert.deepEqual(worker?.env?.at(-1), { name: 'HAYATE_NCCL_IP', valueFrom });
+    const claimed = {
+      template: { spec: { containers: [{ name: 'worker', resources: { claims: [{ name: 'gpus' }] } }] } },
+    };
+    for (const workers of [{ resourceName: 'nvidia.com/gpu' }, claimed]) {
+      const [worker] = desiredPod(jobWith(workers), 0, 1, 'w:1').spec.containers;
+      const valueFrom = { fieldRef: { fieldPath: 'status.podIP' } };
+      assert.deepEqual(worker?.env?.at(-1), { name: 'HAYATE_NCCL_IP', valueFrom });
+    }
   });
 
   it('uses the default image if the template has none', () => {

@@ -75,8 +75,9 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     // The scheduler keeps pods with the same host ports apart only if they declare them.
     ...(isOnHost ? allReduce.map((containerPort) => ({ containerPort, protocol: 'TCP' })) : []),
   ];
+  const podIp = { fieldRef: { fieldPath: 'status.podIP' } };
   const variables = [
-    ...(resourceName === '' ? [] : [{ name: ncclIpVariable, valueFrom: { fieldRef: { fieldPath: 'status.podIP' } } }]),
+    ...(deviceOf(job.spec.workers) === 'gpu' ? [{ name: ncclIpVariable, valueFrom: podIp }] : []),
     ...(isOnHost ? [{ name: metricsPortVariable, value: String(metrics) }] : []),
   ];
   const probe = (path: string) => ({

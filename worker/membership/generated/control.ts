@@ -172,6 +172,8 @@ export interface PeerInfo {
     | undefined;
   /** The IP addresses of NCCL's socket interfaces. Empty if the all-reduce uses `host`. */
   readonly ncclHosts: readonly string[];
+  /** The same for all ranks on a node. Unset on CPUs, where each worker counts as a node. */
+  readonly node?: string | undefined;
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -1462,6 +1464,7 @@ function createBasePeerInfo(): PeerInfo {
     snapshot: undefined,
     shards: undefined,
     ncclHosts: [],
+    node: undefined,
   };
 }
 
@@ -1493,6 +1496,9 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     for (const v of message.ncclHosts) {
       writer.uint32(74).string(v!);
+    }
+    if (message.node !== undefined) {
+      writer.uint32(82).string(message.node);
     }
     return writer;
   },
@@ -1580,6 +1586,14 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.ncclHosts.push(reader.string());
+            continue;
+          }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.node = reader.string();
             continue;
           }
         }

@@ -18,6 +18,8 @@ export interface Evidence {
   settings: NcclSettings;
   /** The IP addresses of NCCL's socket interfaces. */
   hosts: string[];
+  /** The same for all ranks on a node. */
+  node?: string | undefined;
   host: RdmaHost;
 }
 

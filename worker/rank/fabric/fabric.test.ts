@@ -12,7 +12,7 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { readNcclSettings, readRdmaHost, socketHosts, socketInterface } from './host.ts';
+import { readNcclSettings, readNodeId, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, type NcclSettings, userLogWriter } from './nccl-log.ts';
 
 describe("a rank's fabric", () => {
@@ -95,10 +95,22 @@ describe("a rank's fabric", () => {
     assert.equal(readRdmaHost(root).memlockBytes, Infinity);
   });
 
+  it('identifies the node by NCCL_HOSTID, or else by its kernel', () => {
+    assert.equal(readNodeId({}, root), undefined);
+    create({ 'proc/sys/kernel/random/boot_id': '3f2c9a1e-77b0-4c1d-9e55-0a1b2c3d4e5f\n' });
+    assert.deepEqual([readNodeId({}, root), readNodeId({ NCCL_HOSTID: 'n1' }, root)], ['3f2c9a1e-77b0', 'n1']);
+  });
+
   it("selects exactly the interface with the pod's address", () => {
     const interfaces = { br0: [{ address: '172.17.0.1' }], eth1: [{ address: 'fd00::7' }, { address: '10.0.0.7' }] };
     const selected = ['10.0.0.7', 'fd00::7', '::'].map((address) => socketInterface(address, interfaces));
     assert.deepEqual(selected, ['=eth1', '=eth1', undefined]);
+  });
+
+  it("leaves the choice to NCCL if a node's address is on its loopback interface, as with routing by BGP", () => {
+    const interfaces = { lo: [{ address: '127.0.0.1' }, { address: '10.0.0.7' }] };
+    assert.equal(socketInterface('10.0.0.7', interfaces), undefined);
+    assert.equal(socketInterface('127.0.0.1', interfaces), '=lo');
   });
 
   it('finds the addresses of the interfaces that NCCL_SOCKET_IFNAME selects', () => {

@@ -3,7 +3,7 @@ import { hostname, networkInterfaces, tmpdir } from 'node:os';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Evidence } from './diagnosis.ts';
-import { readNcclSettings, readRdmaHost, socketHosts, socketInterface } from './host.ts';
+import { readNcclSettings, readNodeId, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, userLogWriter } from './nccl-log.ts';
 
 /** Collects what is known about this rank's network so far. */
@@ -29,6 +29,7 @@ export function prepareFabric(config: WorkerConfig, podIp: string | undefined): 
     log: log.read(),
     settings,
     hosts,
+    node: readNodeId(settings, '/'),
     host: readRdmaHost('/'),
   });
 }

@@ -58,7 +58,9 @@ export function socketInterface(
   podIp: string | undefined,
   interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
 ): string | undefined {
-  const [name] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
+  const [name, own] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
+  // A routed node may have its address on the loopback interface, of which NCCL would use 127.0.0.1.
+  if (own?.[0]?.address === '127.0.0.1' && podIp !== '127.0.0.1') return undefined;
   // Without the equals sign, eth1 would also match eth10.
   return name === undefined ? undefined : `=${name}`;
 }
@@ -75,6 +77,13 @@ export function socketHosts(
     .filter(([name]) => matches(name) !== Boolean(excludes))
     .flatMap(([, all]) => all?.find(({ address }) => !address.startsWith('fe80:'))?.address ?? [])
     .slice(0, maxSocketInterfaces);
+}
+
+/** Identifies the node. Its containers share the kernel's random boot ID, unless NCCL_HOSTID overrides it for NCCL. */
+export function readNodeId(settings: NcclSettings, root: string): string | undefined {
+  // Every rank receives the IDs of all others, so they are kept short.
+  const bootId = readOptional(path.join(root, 'proc/sys/kernel/random/boot_id')).slice(0, 13);
+  return settings['NCCL_HOSTID'] || bootId || undefined;
 }
 
 /** The text of a file, or '' if it cannot be read. */

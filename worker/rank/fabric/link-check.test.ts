@@ -15,12 +15,24 @@ interface Cluster {
   down?: readonly string[];
 }
 
-/** Checks the links of all ranks in the state `after`. They have connected in the state `before`, if it is given. */
-async function verdict(nodes: number, gpus: number, before: Cluster | undefined, after: Cluster, network = 'IB') {
+/**
+ * Checks the links of all ranks in the state `after`. They have connected in the state `before`, if it is given.
+ * @param nodes the node of each worker, or the number of workers if each has its own
+ */
+async function verdict(
+  nodes: number | number[],
+  gpus: number,
+  before: Cluster | undefined,
+  after: Cluster,
+  network = 'IB',
+) {
   let cluster = before ?? after;
-  const worldSize = nodes * gpus;
-  const nodeOf = (rank: number) => Math.floor(rank / gpus);
+  const placement = typeof nodes === 'number' ? [...Array(nodes).keys()] : nodes;
+  const workers = placement.length;
+  const worldSize = workers * gpus;
+  const nodeOf = (rank: number) => placement[Math.floor(rank / gpus)]!;
   const table = Array.from({ length: worldSize }, (_, rank) => ({
+    node: typeof nodes === 'number' ? undefined : String(nodeOf(rank)),
     ncclHosts: [0, 1].map((rail) => `${nodeOf(rank)}.${rail}`),
   }));
   let probes = 0;
@@ -34,10 +46,11 @@ async function verdict(nodes: number, gpus: number, before: Cluster | undefined,
         `NCCL INFO Using network ${network}`,
       ];
       const host = { hasDevice: true, adapters, hasVerbs: true, memlockBytes: Infinity };
-      return { rank, workers: nodes, requireRdma: false, log, settings: {}, hosts: [], host };
+      return { rank, workers, requireRdma: false, log, settings: {}, hosts: [], host };
     };
     const reaches = async (host: string) => {
       probes++;
+      if (host.startsWith(`${nodeOf(rank)}.`)) return true;
       return !cluster.cut?.some((cut) => cut === host || cut === `${nodeOf(rank)}.${host.at(-1)}`);
     };
     const check = new LinkCheck({ rank, worldSize, processesPerWorker: gpus }, fabric, reaches);
@@ -48,9 +61,15 @@ async function verdict(nodes: number, gpus: number, before: Cluster | undefined,
   await setImmediate();
   [cluster, probes] = [after, 0];
   const reports = await Promise.all(checks.map((check) => check.run()));
-  assert.ok(probes <= 4 * nodes);
+  assert.ok(probes <= 4 * workers);
   // A cut link can leave any rank one step behind.
-  const members = reports.map((links, rank) => ({ rank, step: rank === 1 ? 4 : 5, isSilent: false, links }));
+  const members = reports.map((links, rank) => ({
+    rank,
+    node: table[rank]!.node,
+    step: rank === 1 ? 4 : 5,
+    isSilent: false,
+    links,
+  }));
   return blame(timeout, members);
 }
 
@@ -88,6 +107,28 @@ describe('the check of the links', () => {
     const found = await verdict(2, 8, {}, { down: ['1.mlx5_1'] });
     assert.deepEqual(classAndRank(found), ['networkFailed', 8]);
     assert.match(found.message, /^the port of mlx5_1 on the node of rank 8 has gone down/);
+  });
+
+  it('blames no node if ports have gone down on several, as when a switch fails', async () => {
+    const found = await verdict(8, 8, {}, { down: [0, 1, 2, 3, 4, 5, 6, 7].map((node) => `${node}.mlx5_1`) });
+    assert.deepEqual(classAndRank(found), ['networkFailed', undefined]);
+    assert.match(found.message, /^the ports of mlx5_1 have gone down on 8 nodes, at ranks 0, 8, .*switch/);
+  });
+
+  it('names a node that has several workers, however they are placed', async () => {
+    const cases = [fc.array(fc.nat(7), { minLength: 2, maxLength: 64, size: 'max' }), fc.nat(), fc.boolean()] as const;
+    await fc.assert(
+      fc.asyncProperty(...cases, async (placement, any, isPort) => {
+        const [node, nodes] = [placement[any % placement.length]!, new Set(placement).size];
+        fc.pre(nodes > 1);
+        const found = await verdict(placement, 1, {}, isPort ? { down: [`${node}.mlx5_0`] } : { cut: [`${node}.0`] });
+        assert.equal(placement[found.blamedRank ?? -1], isPort || nodes > 2 ? node : undefined);
+      }),
+    );
+  });
+
+  it('does not take three workers on two nodes for three nodes', async () => {
+    assert.deepEqual(classAndRank(await verdict([0, 0, 1], 4, {}, { cut: ['0.0'] })), ['networkFailed', undefined]);
   });
 
   it('does not blame a hang on what never worked or is not used', async () => {

@@ -11,7 +11,7 @@ type Place = Pick<WorkerConfig, 'rank' | 'worldSize' | 'processesPerWorker'>;
 
 /**
  * Finds what has broken in the network of the all-reduce since it connected. The first rank of each worker checks its
- * RDMA ports and probes the next two workers, so the cost does not grow with the job. See ADR 44.
+ * RDMA ports and probes two workers on other nodes, so its cost does not grow with the job. See ADR 44.
  */
 export class LinkCheck {
   readonly #place: Place;
@@ -29,8 +29,8 @@ export class LinkCheck {
   }
 
   /** Until the ranks are connected, only the first address of a worker is known to be needed. */
-  connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts'>[]): void {
-    this.#peers = probedRanks(this.#place).map((rank) => {
+  connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts' | 'node'>[]): void {
+    this.#peers = probedRanks(this.#place, ranks).map((rank) => {
       const { host, ncclHosts } = ranks[rank]!;
       return (ncclHosts.length > 0 || host === undefined ? ncclHosts : [host]).map((each) => ({ rank, host: each }));
     });
@@ -57,11 +57,19 @@ export class LinkCheck {
   }
 }
 
-/** With two, every worker is probed by two others, which tells its link from theirs. */
-function probedRanks({ rank, worldSize, processesPerWorker }: Place): number[] {
+/** The next workers on two other nodes. Two tell the link of this node from theirs. */
+function probedRanks(
+  { rank, worldSize, processesPerWorker }: Place,
+  ranks: readonly Pick<PeerInfo, 'node'>[],
+): number[] {
   if (rank % processesPerWorker !== 0) return [];
-  const distances = [processesPerWorker, 2 * processesPerWorker].filter((distance) => distance < worldSize);
-  return distances.map((distance) => (rank + distance) % worldSize);
+  const byNode = new Map<string | number, number>();
+  for (let distance = 0; distance < worldSize && byNode.size < 3; distance += processesPerWorker) {
+    const other = (rank + distance) % worldSize;
+    const node = ranks[other]!.node ?? other;
+    if (!byNode.has(node)) byNode.set(node, other);
+  }
+  return [...byNode.values()].slice(1);
 }
 
 /** The discard port. A refusal proves a route as well as a connection does, and disturbs no listener of NCCL. */
