@@ -68,7 +68,7 @@ function downAdapter(members: readonly Observed[]): Fault | undefined {
     const ranks = rankNames(affected.map(({ rank }) => rank));
     return { message: `the ports of ${names} have gone down on ${nodes} nodes, at ${ranks}; check their switches` };
   }
-  const message = `the port of ${names} on the node of rank ${first.rank} has gone down; check its cable and switch port`;
+  const message = `the port of ${names} on the node of rank ${first.rank} has gone down; check its cable and switch`;
   return { blamedRank: first.rank, message };
 }
 

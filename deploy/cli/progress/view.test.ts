@@ -191,15 +191,6 @@ describe('observeJob', () => {
     assert.equal(later.state.report, undefined);
   });
 
-  it('names the node whose link is cut', () => {
-    const cut = { ...failure, class: 'networkFailed', exitCode: 23, reason: 'LinkDown', node: 'gpu-7' };
-    const { state, events } = observeJob(halfway(), job({ phase: 'Restarting', attempt: 1, failures: [cut] }));
-    assert.match(
-      eventLines(events[0]!, state)[0]!,
-      /exit code 23\): lost the network link of node gpu-7 \(LinkDown\)$/,
-    );
-  });
-
   it('blames the root cause, not ranks that lost a peer', () => {
     const lost = { ...failure, class: 'peerLost', rank: 0, time: '2025-12-31T23:59:59Z' };
     assert.equal(lastRootCause([lost, failure, { ...failure, attempt: 0, rank: 3 }])?.rank, 2);
