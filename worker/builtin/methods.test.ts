@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { allTensors } from '../checkpoint/state-buffer.ts';
 import { createScope, withScope } from '../data/scope.ts';
+import type { EngineSettings } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fromPretrained } from '../model-files/hugging-face/from-pretrained.ts';
 import { fixture, readSafetensors, start } from '../model-files/hugging-face/testing/fine-tune.ts';
@@ -39,9 +40,10 @@ describe('fine-tuning methods', function () {
     const program = await loadBuiltin(name);
     const parameters = parseParameters(program, { ...common, ...(name === 'dpo' && { chatTemplate }), ...more });
     const dataset = async () => (await program.data({ parameters } as never)) as IndexedDataset;
-    const startOn = async (engine: 'wasm' | 'xla') => await start(program, await openTestEngine(engine), parameters);
-    const train = async (engine: 'wasm' | 'xla' = 'wasm') => {
-      const { training, state } = await startOn(engine);
+    const startOn = async (engine: 'wasm' | 'xla', settings?: Partial<EngineSettings>) =>
+      await start(program, await openTestEngine(engine, settings), parameters);
+    const train = async (engine: 'wasm' | 'xla' = 'wasm', settings?: Partial<EngineSettings>) => {
+      const { training, state } = await startOn(engine, settings);
       const result = await trainSingleRank(training, { state, steps: 4 });
       return { training, state, result, losses: postedOf(result, 'step').map(({ loss }) => loss!) };
     };
@@ -53,6 +55,21 @@ describe('fine-tuning methods', function () {
       expected.every((each, at) => Math.abs(actual[at]! - each) < 1e-4),
       `${actual.join()} instead of ${expected.join()}`,
     );
+
+  // Each letter is one token.
+  for (const [name, model, row, expected] of [
+    ['dpo', 'llama3', (text: string) => ({ prompt: 'a', chosen: 'b', rejected: text }), '24 tokens, 45.8 %'],
+    ['text-classification', 'bert', (text: string) => ({ text, label: text.length }), '24 tokens, 58.3 %'],
+  ] as const)
+    it(`${name} takes its default length from the longest row, and reports its padding`, async () => {
+      const scope = createScope();
+      const { dataset } = await open(name, model, ['cc', 'c'.repeat(18)].map<object>(row), {
+        config: { max_position_embeddings: 512 },
+      });
+      await withScope(scope, dataset);
+      const { message } = [...scope.summaries.values()][0]!;
+      assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected} padding`), message);
+    });
 
   describe('dpo', () => {
     const { rows: pairs } = reference.dpo['texts']!;
@@ -66,6 +83,16 @@ describe('fine-tuning methods', function () {
       const { rows, losses } = reference.dpo['chats']!;
       assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train('xla')).losses, losses);
     });
+
+    for (const [model, lora] of [
+      ['llama3', undefined],
+      ['gpt2', undefined],
+      ['llama3', { modulesToSave: ['embed_tokens'] }],
+    ] as const)
+      it(`starts at ln 2 in bfloat16 if it trains the embedding of ${model}${lora ? ' beside LoRA' : ''} @native`, async () => {
+        const { losses } = await (await open('dpo', model, pairs, { lora })).train('xla', { precision: 'bfloat16' });
+        assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7, String(losses[0]));
+      });
 
     for (const lora of [undefined, { targetModules: 'all-linear' }])
       it(`starts at ln 2 despite dropout, and exports only the policy ${lora ? 'with' : 'without'} LoRA`, async () => {

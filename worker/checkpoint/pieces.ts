@@ -44,7 +44,7 @@ function within(piece: Piece, range: ElementRange): Piece {
 }
 
 /** Throws RangeError unless `target` holds all elements of the piece. */
-function placePiece({ first, width, stride, offset, data }: Piece, target: StateTensor): void {
+export function placePiece({ first, width, stride, offset, data }: Piece, target: StateTensor): void {
   const bytes = new Uint8Array(target.data.buffer, target.data.byteOffset, target.data.byteLength);
   const start = first - rangeOf(target).first;
   for (let at = 0; at < data.length; ) {
@@ -91,15 +91,17 @@ export function planRoutes(own: Shard): Route[] {
  * all values are in the state buffers of their ranks.
  * @param own the shard of this rank
  * @param send required if there are other shards
+ * @param place may run {@link placePiece} on another thread
  */
 export async function distribute(
   piece: Piece,
   target: StateTensor,
   own: Shard,
   send: SendPiece | undefined,
+  place: (piece: Piece, target: StateTensor) => void | Promise<void> = placePiece,
 ): Promise<void> {
   const heldBy = (index: number) => rangeOf({ ...target, shard: target.shard && { index, count: own.count } });
-  placePiece(within(piece, rangeOf(target)), target);
+  await place(within(piece, rangeOf(target)), target);
   const sending = planRoutes(own).map(async ({ via, first, end, depth }) => {
     const part = within(piece, { first: heldBy(first).first, end: heldBy(end - 1).end });
     if (depth >= piece.depth && part.data.length > 0) await send!(via, { ...part, depth: depth + 1 });

@@ -9,6 +9,7 @@ import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardD
 import { distribute, pieceOf, type SendPiece } from './pieces.ts';
 import { type ElementRange, overlap, rangeOf, shardsOverlapping, wholeTensor } from './shards.ts';
 import { blockBytes, totalBytes } from './state-buffer.ts';
+import { drainConcurrently } from './tasks/pool.ts';
 
 /** The unit in which a tensor is read and verified. Its range is in elements of the whole tensor. */
 interface Block extends ElementRange {
@@ -137,7 +138,9 @@ export async function loadTensors(
         }
       }
     }
-    await runConcurrently(reads);
+    await drainConcurrently(reads, concurrentReads, async (queue) => {
+      for (const read of queue) await read();
+    });
   } catch (error) {
     if (error instanceof CorruptError) return error.message;
     throw error;
@@ -177,14 +180,4 @@ async function readVerified(
 
 function readBlock({ file, offset }: Block, { buffer, byteOffset, byteLength }: Float32Array): Promise<number> {
   return file.read(offset, new Uint8Array(buffer, byteOffset, byteLength));
-}
-
-/** No read may outlive this call, because the caller may load another checkpoint into the same targets. */
-async function runConcurrently(reads: readonly (() => Promise<unknown>)[]): Promise<void> {
-  const queue = reads.values();
-  const drain = async () => {
-    for (const read of queue) await read();
-  };
-  for (const result of await Promise.allSettled(Array.from({ length: concurrentReads }, drain)))
-    if (result.status === 'rejected') throw result.reason;
 }

@@ -68,7 +68,7 @@ export async function initializeState(
     if (typeof fill === 'function') initializeTensor(tensor.data, fill, rangeOf(tensor).first);
     else if (fill !== undefined) fills.push({ ...tensor, fill });
   }
-  await runTasks(fills, (tensor) => ({ kind: 'fill', fill: tensor.fill, first: rangeOf(tensor).first }));
+  await runTasks(fills, ({ fill }) => ({ kind: 'fill', fill }));
 }
 
 /**

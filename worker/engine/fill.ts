@@ -1,4 +1,4 @@
-import { nf4BlockSize, nf4Blocks, nf4WordsPerBlock, quantizeNf4 } from './nf4.ts';
+import { nf4BlockSize, nf4Runs, quantizeNf4 } from './nf4.ts';
 import { fillUniform, generator } from './random.ts';
 
 /** Uniform in mean ± scale, or normal with a standard deviation of `scale`, truncated at `limit` times that. */
@@ -41,16 +41,12 @@ const nf4BlocksPerChunk = 1024;
 
 /** Samples only the blocks whose maximum or codes are in `target`, one chunk at a time. */
 function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
-  const blocks = nf4Blocks([elements]);
   const chunk = new Float32Array(nf4BlocksPerChunk * nf4BlockSize);
   const end = first + target.length;
-  for (let block = 0; block < blocks; block += nf4BlocksPerChunk) {
-    const count = Math.min(nf4BlocksPerChunk, blocks - block);
-    const maxima = { from: 0, to: block, length: count };
-    const codes = { from: count, to: blocks + block * nf4WordsPerBlock, length: count * nf4WordsPerBlock };
-    const held = [maxima, codes].filter(({ to, length }) => to < end && to + length > first);
+  for (let start = 0; start < elements; start += chunk.length) {
+    const runs = nf4Runs(elements, start, Math.min(elements, start + chunk.length));
+    const held = runs.filter(({ to, length }) => to < end && to + length > first);
     if (held.length === 0) continue;
-    const start = block * nf4BlockSize;
     const packed = quantizeNf4(initializeTensor(chunk.subarray(0, elements - start), nf4, start));
     for (const { from, to, length } of held) {
       const words = packed.subarray(from, from + length);

@@ -26,6 +26,18 @@ export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shap
 /** The shape of a quantized matrix. It takes 4.5 bits per element. */
 export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
+/**
+ * The maxima and the codes of the elements from `first` up to `end` of a matrix. Each run of words is at `from` if
+ * these elements are quantized alone, and at `to` in the whole matrix. `first` must be the start of a block.
+ */
+export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
+  const [block, count] = [first / nf4BlockSize, nf4Blocks([end - first])];
+  return [
+    { from: 0, to: block, length: count },
+    { from: count, to: nf4Blocks([elements]) + block * nf4WordsPerBlock, length: count * nf4WordsPerBlock },
+  ];
+}
+
 interface Kernel {
   memory: { buffer: ArrayBuffer };
   quantize: (values: number, blocks: number, midpoints: number, maxima: number, codes: number) => void;
@@ -73,14 +85,20 @@ export function dequantizeNf4(packed: Float32Array, [inputs = 1, outputs = 1]: r
   return transposeMatrix(values, outputs);
 }
 
-export function transposeMatrix(values: Float32Array, rows: number): Float32Array {
+/** With a `window`, reverses all axes of `[rows, inputs, window]`. */
+export function transposeMatrix(
+  values: Float32Array,
+  rows: number,
+  transposed: Float32Array = new Float32Array(values.length),
+  window = 1,
+): Float32Array {
   const columns = values.length / rows;
-  const transposed = new Float32Array(values.length);
   // A band of rows fills whole cache lines of the result.
   for (let band = 0; band < rows; band += 16) {
     const end = Math.min(rows, band + 16);
-    for (let column = 0; column < columns; column++)
-      for (let row = band; row < end; row++) transposed[column * rows + row] = values[row * columns + column]!;
+    for (let position = 0, to = 0; position < window; position++)
+      for (let column = position; column < columns; column += window, to += rows)
+        for (let row = band; row < end; row++) transposed[to + row] = values[row * columns + column]!;
   }
   return transposed;
 }

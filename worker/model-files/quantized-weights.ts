@@ -1,19 +1,19 @@
 import { rangeOf } from '../checkpoint/shards.ts';
 import { mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
-import { dequantizeNf4, nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
+import { dequantizeNf4 } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
 import type { WeightMatch } from './initial-weights.ts';
 import type { TrainedModel } from './layers-format.ts';
-import { type ModelTensor, readTensor, type SourceTensor } from './source-tensor.ts';
+import { type ModelTensor, readTensor } from './source-tensor.ts';
 
 /*
- * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted one at a
- * time, while they are read.
+ * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted while
+ * they are read.
  */
 
 /**
- * Calls `match` with the shapes of the matrices, and quantizes what it finds for them.
+ * Calls `match` with the shapes of the matrices, and marks what it finds for them to be quantized.
  * @param shapes see {@link quantizedShapes}
  */
 export async function matchQuantized(
@@ -22,14 +22,10 @@ export async function matchQuantized(
   match: (layout: StateLayout) => WeightMatch | Promise<WeightMatch>,
 ): Promise<WeightMatch> {
   const found = await match(mapTensors(layout, (each) => ({ ...each, shape: shapes.get(each.name) ?? each.shape })));
-  const sources = [...found.sources].map(([name, each]) => [name, shapes.has(name) ? quantized(each) : each] as const);
+  const sources = [...found.sources].map(
+    ([name, each]) => [name, shapes.has(name) ? { ...each, isQuantized: true } : each] as const,
+  );
   return { ...found, sources: new Map(sources) };
-}
-
-function quantized({ transposed, ...stored }: SourceTensor): SourceTensor {
-  const [rows, columns] = stored.shape as [number, number];
-  const inPytorchOrder = transposed ? stored : { ...stored, transposed: { outputs: rows, inputs: columns } };
-  return converted(inPytorchOrder, nf4Shape(stored.shape), quantizeNf4);
 }
 
 /**
@@ -41,20 +37,16 @@ export function dequantized(model: TrainedModel, kept: Iterable<string> = []): T
   for (const name of kept) shapes.delete(name);
   const tensors = [...model.tensors].map(([name, tensor]) => {
     const shape = shapes.get(name);
-    return [name, shape ? converted(tensor, shape, (packed) => dequantizeNf4(packed, shape)) : tensor] as const;
+    return [name, shape ? asFloats(tensor, shape) : tensor] as const;
   });
   return { ...model, tensors: new Map(tensors) };
 }
 
-function converted(
-  source: SourceTensor,
-  shape: readonly number[],
-  convert: (values: Float32Array) => Float32Array,
-): ModelTensor {
+function asFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
   async function* chunks(range?: { first: number; end: number }) {
     const values = new Float32Array(elementsOf(source.shape));
     await readTensor(source, values);
-    yield convert(values).subarray(range?.first, range?.end);
+    yield dequantizeNf4(values, shape).subarray(range?.first, range?.end);
   }
   return { name: source.name, shape, chunks, ranges: () => [rangeOf({ shape })] };
 }

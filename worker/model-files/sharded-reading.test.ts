@@ -3,9 +3,10 @@ import * as fc from 'fast-check';
 import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
 import { wholeTensor } from '../checkpoint/shards.ts';
 import { allocateState } from '../checkpoint/state-buffer.ts';
+import { nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
 import { tf } from '../engine/tf.ts';
 import { matchStateDict } from './hugging-face/load-weights.ts';
-import { planReads, readPieces } from './sharded-reading.ts';
+import { loadReads, planReads } from './sharded-reading.ts';
 import type { SourceTensor } from './source-tensor.ts';
 
 import '../engine/tfjs/cpu.ts';
@@ -50,10 +51,8 @@ describe('the ranks that share initial weights', () => {
     });
     const file = [{ name: 'embed.weight', shape: [3, 2], chunks }];
     const { sources } = await matchStateDict('model', state, { weights, config: {} }, file);
-    for (const index of [0, 1])
-      for (const read of planReads([...sources.values()], { index, count: 2 }, 3))
-        for await (const piece of readPieces(read))
-          await distribute(piece, state.tensors.find(({ name }) => name === piece.name)!, wholeTensor, undefined);
+    const reads = [0, 1].flatMap((index) => planReads([...sources.values()], { index, count: 2 }, 3));
+    await loadReads(reads, { targets: state.tensors, shard: wholeTensor });
     assert.deepEqual(
       state.tensors.map((tensor) => tensor.data),
       [data, Float32Array.of(1, 3, 5, 2, 4, 6), data],
@@ -89,9 +88,7 @@ describe('the ranks that share initial weights', () => {
         const reads = planReads(sources, { index, count }, most);
         // A stored row has at most 36 values.
         assert.ok(reads.reduce((sum, { first, end }) => sum + end - first, 0) <= share + Math.max(most, 36));
-        for (const read of reads)
-          for await (const piece of readPieces(read))
-            await distribute(piece, state.tensors[Number(piece.name)]!, { index, count }, send);
+        await loadReads(reads, { targets: state.tensors, shard: { index, count }, send });
       }
 
       for (const [at, { outputs, inputs, window, isTransposed, isSharded }] of specs.entries()) {
@@ -104,4 +101,46 @@ describe('the ranks that share initial weights', () => {
     });
     await fc.assert(property);
   });
+
+  /** Loads one stored matrix as floats and in NF4, and compares the shards with those of the whole matrix. */
+  async function assertQuantized(outputs: number, inputs: number, isTransposed: boolean, count: number, most?: number) {
+    const shape = [inputs, outputs];
+    const rows = new Float32Array(outputs * inputs).map((_, at) => ((at * 7919) % 1009) - 500);
+    const matrix = new Float32Array(rows.length).map(
+      (_, at) => rows[(at % outputs) * inputs + Math.floor(at / outputs)]!,
+    );
+    const stored = isTransposed ? { data: rows, transposed: { outputs, inputs } } : { data: matrix };
+    const sources = [0, 1].map((at) => ({ ...stored, name: String(at), shape, storedAs: '', isQuantized: at === 1 }));
+    const shards = Array.from({ length: count }, (_, index) => ({ index, count }));
+    const states = shards.map((shard) =>
+      allocateState({
+        tensors: [shape, nf4Shape(shape)].map((each, at) => ({ name: String(at), shape: each, shard })),
+      }),
+    );
+    const send: SendPiece = (index, piece) =>
+      distribute(piece, states[index]!.tensors[Number(piece.name)]!, shards[index]!, send);
+    const progress: number[] = [];
+    for (const shard of shards) {
+      const targets = states[shard.index]!.tensors;
+      await loadReads(planReads(sources, shard, most), { targets, shard, send }, (done) => progress.push(done));
+    }
+    const bytesOf = ({ buffer, byteOffset, byteLength }: Float32Array) =>
+      new Uint8Array(buffer, byteOffset, byteLength);
+    for (const [at, expected] of [matrix, quantizeNf4(rows)].entries())
+      assert.ok(Buffer.concat(states.map(({ tensors }) => bytesOf(tensors[at]!.data))).equals(bytesOf(expected)));
+    return progress;
+  }
+
+  it('quantize a matrix in parts to the words of the whole, in either layout', async () => {
+    const [length, count] = [fc.integer({ min: 1, max: 200 }), fc.integer({ min: 1, max: 5 })];
+    const property = fc.asyncProperty(length, length, fc.boolean(), count, length, async (...all) => {
+      await assertQuantized(...all);
+    });
+    await fc.assert(property, { numRuns: 40 });
+  });
+
+  it('convert a large matrix on the thread pool, and report each read @integration', async () => {
+    assert.deepEqual(await assertQuantized(4100, 1030, true, 1), [0.5, 1]);
+    assert.deepEqual(await assertQuantized(4100, 1030, false, 3), [1]);
+  }).timeout(60_000);
 });

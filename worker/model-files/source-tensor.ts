@@ -1,5 +1,4 @@
 import type { ElementRange } from '../checkpoint/shards.ts';
-import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 
 /** A tensor that stays in its file until it is read. */
@@ -14,10 +13,12 @@ export interface StreamedTensor extends TensorSpec {
 
 export type ModelTensor = StateTensor | StreamedTensor;
 
-/** A tensor of a weights file, with the conversions that {@link readTensor} applies to it. */
+/** A tensor of a weights file, with the conversions that are applied to it while it is loaded. */
 export type SourceTensor = ModelTensor & {
   /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
   transposed?: { outputs: number; inputs: number };
+  /** The state holds this matrix in NF4. */
+  isQuantized?: boolean;
   /** Equal for the weights that start from the same stored values, such as those of a model and its reference. */
   storedAs?: string;
   addend?: ModelTensor | undefined;
@@ -31,41 +32,17 @@ export function valuesOf(
   return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
 }
 
-/**
- * Reads a tensor, or its stored values from `first` on, into `target`, with one chunk of temporary memory. A part of a
- * transposed tensor must consist of whole stored rows, and is transposed as if it had no other outputs.
- */
+/** Reads the stored values of a tensor from `first` on into `target`, with one chunk of temporary memory. */
 export async function readTensor(source: SourceTensor, target: Float32Array, first = 0): Promise<void> {
   if (target.length === 0) return;
-  const { transposed, addend, shape } = source;
+  const { addend } = source;
   const range = { first, end: first + target.length };
   let at = 0;
   for await (const chunk of valuesOf(source, range)) {
-    if (transposed === undefined) target.set(chunk, at);
-    else scatterTransposed(chunk, at, transposed.inputs, elementsOf(shape) / transposed.outputs, target);
+    target.set(chunk, at);
     at += chunk.length;
   }
   if (addend === undefined) return;
   at = 0;
   for await (const chunk of valuesOf(addend, range)) for (const value of chunk) (target[at++] as number) += value;
-}
-
-/**
- * @param chunkStart index of the chunk's first element among the stored values of `target`
- * @param columns the length of a stored row
- */
-function scatterTransposed(
-  chunk: Float32Array,
-  chunkStart: number,
-  inputs: number,
-  columns: number,
-  target: Float32Array,
-): void {
-  const [outputs, window] = [target.length / columns, columns / inputs];
-  for (let start = 0; start < Math.min(columns, chunk.length); start++) {
-    const [row, column] = [Math.floor((chunkStart + start) / columns), (chunkStart + start) % columns];
-    const to = ((column % window) * inputs + Math.floor(column / window)) * outputs + row;
-    const rows = Math.ceil((chunk.length - start) / columns);
-    for (let i = 0; i < rows; i++) target[to + i] = chunk[start + i * columns]!;
-  }
 }

@@ -12,6 +12,8 @@ const idleTimeoutMs = 5000;
 
 const idleThreads = new Map<Worker, NodeJS.Timeout>();
 
+export type RunTask = <T extends Task>(task: T, tensor: StateTensor) => Promise<TaskResults[T['kind']]>;
+
 /**
  * Runs one task per tensor on a thread pool, and returns the results in order. Uses the calling thread if the tensors
  * are small in total, and for those that are not in shared memory.
@@ -20,27 +22,43 @@ export async function runTasks<S extends StateTensor, T extends Task>(
   tensors: readonly S[],
   taskOf: (tensor: S) => T,
 ): Promise<TaskResults[T['kind']][]> {
-  type Result = TaskResults[T['kind']];
-  const bytes = totalBytes(tensors);
-  if (bytes <= smallStateBytes) return tensors.map((tensor) => runTask(taskOf(tensor), tensor.data) as Result);
-  const results: Result[] = [];
+  const { threads, run } = poolFor(totalBytes(tensors));
+  const results: TaskResults[T['kind']][] = [];
   // Largest first, so that the threads finish together.
-  const queue = [...tensors.entries()].sort(([, a], [, b]) => b.data.length - a.data.length).values();
-  const drain = async () => {
-    const thread = acquire();
-    for (const [index, tensor] of queue) {
-      if (!(tensor.data.buffer instanceof SharedArrayBuffer)) {
-        results[index] = runTask(taskOf(tensor), tensor.data) as Result;
-        continue;
-      }
-      thread.postMessage({ task: taskOf(tensor), tensor: packTensor(tensor) });
-      [results[index]] = (await once(thread, 'message')) as [Result];
-    }
-    release(thread);
-  };
-  const threads = Math.min(maxThreads, availableParallelism(), tensors.length, Math.ceil(bytes / minBytesPerThread));
-  await Promise.all(Array.from({ length: threads }, drain));
+  const entries = [...tensors.entries()].sort(([, a], [, b]) => b.data.length - a.data.length);
+  await drainConcurrently(entries, threads, async (queue) => {
+    for (const [index, tensor] of queue) results[index] = await run(taskOf(tensor), tensor);
+  });
   return results;
+}
+
+/** How to run tasks on this many bytes in total, and how many at a time. */
+export function poolFor(bytes: number): { run: RunTask; threads: number } {
+  const run = async (task: Task, tensor: StateTensor): Promise<unknown> => {
+    if (bytes <= smallStateBytes || !(tensor.data.buffer instanceof SharedArrayBuffer)) return runTask(task, tensor);
+    const thread = acquire();
+    thread.postMessage({ task, tensor: packTensor(tensor) });
+    const [result] = await once(thread, 'message');
+    release(thread);
+    return result;
+  };
+  const threads = Math.min(maxThreads, availableParallelism(), Math.ceil(bytes / minBytesPerThread) || 1);
+  return { run: run as RunTask, threads };
+}
+
+/**
+ * Calls `drain` `count` times with one queue, which ends early if a call throws. No call outlives this one, because
+ * the caller may then load something else into the same tensors.
+ */
+export async function drainConcurrently<T>(
+  items: readonly T[],
+  count: number,
+  drain: (queue: Iterable<T>) => Promise<void>,
+): Promise<void> {
+  // Unlike an array's iterator, an iterator helper is closed by a loop that throws.
+  const queue = items.values().drop(0);
+  for (const result of await Promise.allSettled(Array.from({ length: count }, () => drain(queue))))
+    if (result.status === 'rejected') throw result.reason;
 }
 
 function acquire(): Worker {

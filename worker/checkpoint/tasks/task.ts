@@ -1,19 +1,33 @@
 import { createHash } from 'node:crypto';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
+import { quantizeNf4, transposeMatrix } from '../../engine/nf4.ts';
 import { allFinite } from '../../engine/tensor.ts';
+import type { StateTensor } from '../../graph/saved-model.ts';
+import { type Piece, placePiece } from '../pieces.ts';
+import { rangeOf } from '../shards.ts';
 import { blockBytes, byteChunks } from '../state-buffer.ts';
 
-/** An operation whose time grows with the size of a tensor. */
-export type Task = { kind: 'sha256' } | { kind: 'allFinite' } | { kind: 'fill'; fill: Fill; first: number };
+/** An operation whose time grows with the size of a tensor. Its arrays should be in shared memory, or are copied. */
+export type Task =
+  | { kind: 'sha256' }
+  | { kind: 'allFinite' }
+  | { kind: 'fill'; fill: Fill }
+  | { kind: 'transpose'; values: Float32Array; rows: number; window?: number }
+  | { kind: 'quantize'; values: Float32Array }
+  | { kind: 'place'; piece: Piece };
 
 export interface TaskResults {
   /** Of each block, in hexadecimal and concatenated. */
   sha256: string;
   allFinite: boolean;
   fill: undefined;
+  transpose: undefined;
+  quantize: undefined;
+  place: undefined;
 }
 
-export function runTask(task: Task, data: Float32Array): TaskResults[Task['kind']] {
+export function runTask(task: Task, tensor: StateTensor): TaskResults[Task['kind']] {
+  const { data } = tensor;
   switch (task.kind) {
     case 'sha256':
       return byteChunks(data, blockBytes)
@@ -22,6 +36,14 @@ export function runTask(task: Task, data: Float32Array): TaskResults[Task['kind'
     case 'allFinite':
       return allFinite(data);
     case 'fill':
-      return void initializeTensor(data, task.fill, task.first);
+      return void initializeTensor(data, task.fill, rangeOf(tensor).first);
+    case 'transpose':
+      return void transposeMatrix(task.values, task.rows, data, task.window);
+    case 'quantize':
+      data.set(quantizeNf4(task.values));
+      return undefined;
+    case 'place':
+      placePiece(task.piece, tensor);
+      return undefined;
   }
 }

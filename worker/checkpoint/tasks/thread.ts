@@ -3,5 +3,5 @@ import { type PackedTensor, unpackTensor } from '../state-buffer.ts';
 import { runTask, type Task } from './task.ts';
 
 parentPort?.on('message', ({ task, tensor }: { task: Task; tensor: PackedTensor }) => {
-  parentPort?.postMessage(runTask(task, unpackTensor(tensor).data));
+  parentPort?.postMessage(runTask(task, unpackTensor(tensor)));
 });

@@ -3,6 +3,7 @@ import type { EngineSettings } from '../../engine/engine.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { batchFeeds, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction } from '../../graph/kernel-kinds.ts';
+import { referenceName } from '../../graph/reference-model.ts';
 
 /** Reductions, and functions that amplify rounding errors. Compare the float32 list of PyTorch's autocast. */
 const float32Kernels = new Set([
@@ -32,8 +33,13 @@ export function assignElementTypes(
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
+  // A contraction rounds its weights to bf16, but a lookup does not. If a reference model stored its copy of a trained
+  // embedding in bf16, it would round differently from there on, and DPO would not start at ln 2.
+  const exact = new Set(
+    graph.variables.flatMap(({ name }) => (name.endsWith('/embeddings') ? referenceName(name) : [])),
+  );
   for (const { value, weight } of graph.constants) {
-    if (weight !== undefined && isMatrix(graph.values[value]!)) types[value] = 'bf16';
+    if (weight !== undefined && !exact.has(weight) && isMatrix(graph.values[value]!)) types[value] = 'bf16';
   }
   for (const value of gathered) if (isMatrix(graph.values[value]!)) types[value] = 'bf16';
   const ofLoss = lossNodes(graph);

@@ -1,4 +1,3 @@
-import { distribute } from '../../checkpoint/pieces.ts';
 import { sharded, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
@@ -10,7 +9,7 @@ import type { DownloadProgress } from '../../model-files/hugging-face/hub/reposi
 import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../../model-files/pretrained-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
-import { planReads, readPieces } from '../../model-files/sharded-reading.ts';
+import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
 import type { SourceTensor } from '../../model-files/source-tensor.ts';
 
 export interface InitializeRequest {
@@ -73,11 +72,7 @@ async function readShare(
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
   using sender = receivers && new (await import('../../membership/pieces.ts')).PieceSender(receivers);
-  const targets = new Map(allTensors(state).map((tensor) => [tensor.name, tensor]));
-  const shard = (receivers && sharded(allTensors(state))[0]?.shard) ?? wholeTensor;
-  const reads = planReads(sources, shard);
-  for (const [at, read] of reads.entries()) {
-    for await (const piece of readPieces(read)) await distribute(piece, targets.get(piece.name)!, shard, sender?.send);
-    onProgress((at + 1) / reads.length);
-  }
+  const targets = allTensors(state);
+  const shard = (receivers && sharded(targets)[0]?.shard) ?? wholeTensor;
+  await loadReads(planReads(sources, shard), { targets, shard, send: sender?.send }, onProgress);
 }
