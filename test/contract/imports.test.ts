@@ -27,7 +27,7 @@ const pure = [
   /^operator\/trainingjob\/(desired|failure|phases)\//,
   /^worker\/engine\/(engine|settings|tensor|kernel-call|computation|compiler|updates|diagnostics|nf4|generated\/nf4|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
-  /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune)\.ts$/,
+  /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|weight-names)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
   /^worker\/compile\/(plan-step|planned-sharding|plan-counts|plan-target|optimizer\/optimizer-steps)\.ts$/,
   /^worker\/memory\/(event|lifetimes|order|plan|actions|ref-counts|intervals|explain|planned-reuse|measured-reuse|simulate|profile)\.ts$/,

@@ -12,8 +12,8 @@ import { GraphError } from './graph-error.ts';
 import { leafLayers, rejectUnsupportedLayers, weightsOf } from './layers.ts';
 import type { Output } from './loss/objective.ts';
 import type { WeightOrigin } from './recording.ts';
-import { pretrainedParts, referenceName } from './reference-model.ts';
-import { prefixesOf, uniqueName } from './weight-names.ts';
+import { pretrainedParts } from './reference-model.ts';
+import { prefixesOf, referenceName, uniqueName } from './weight-names.ts';
 
 export interface CaptureRequest<P> {
   program: TrainingProgram<P>;

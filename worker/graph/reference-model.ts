@@ -1,6 +1,7 @@
 import type { LayersModel } from '../engine/tf.ts';
 import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import { type Layer, leafLayers } from './layers.ts';
+import { referenceName } from './weight-names.ts';
 
 /** The Hugging Face models within a model: one that is trained, and perhaps a frozen copy of it, as DPO needs. */
 export interface PretrainedParts {
@@ -10,9 +11,6 @@ export interface PretrainedParts {
   /** Names of the weights that both models freeze. They exist once, so with LoRA the reference takes no memory. */
   shared: ReadonlySet<string>;
 }
-
-/** The checkpoint name of a weight that the reference model does not share. */
-export const referenceName = (name: string) => `reference/${name}`;
 
 /** Throws if the model contains Hugging Face models in any other combination. */
 export function pretrainedParts(model: LayersModel): PretrainedParts {

@@ -3,6 +3,9 @@ interface NamedLayer {
   className: string;
 }
 
+/** The checkpoint name of a weight that the reference model does not share. */
+export const referenceName = (name: string) => `reference/${name}`;
+
 /**
  * The weight name prefix of each layer, which is its name if the program set one. Generated names such as
  * `dense_Dense7` depend on what else the process has built, so they are renumbered per model: the second dense layer

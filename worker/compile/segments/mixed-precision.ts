@@ -3,7 +3,7 @@ import type { EngineSettings } from '../../engine/engine.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { batchFeeds, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction } from '../../graph/kernel-kinds.ts';
-import { referenceName } from '../../graph/reference-model.ts';
+import { referenceName } from '../../graph/weight-names.ts';
 
 /** Reductions, and functions that amplify rounding errors. Compare the float32 list of PyTorch's autocast. */
 const float32Kernels = new Set([
