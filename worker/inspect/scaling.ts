@@ -1,5 +1,6 @@
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
+import { sizes } from '../communication/schedule/plan.ts';
 import { withGradientType } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import type { LinkConstants } from '../communication/types.ts';
@@ -23,6 +24,8 @@ export interface ScalingRequest {
   settings: EngineSettings;
   /** Ranks on one host share a link. */
   ranksPerHost: number;
+  /** See `DeviceAllReduce.usesCollectives`. */
+  usesCollectives: boolean;
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
 }
 
@@ -55,7 +58,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     constants,
     ranksPerHost,
     ...schedule,
-    device: settings.device,
+    ...sizes[settings.device === 'gpu' && !input.usesCollectives ? 'sendReceive' : settings.device],
   };
   return {
     options,

@@ -3,6 +3,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import type { Network } from '@hayate/crds/worker-config.ts';
 import { peerLostError } from '../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../communication/channels.ts';
+import { type AllReduceInputs, sizes } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary, DeviceHandshake } from '../compile/summary.ts';
 import type { PeerInfo } from '../membership/generated/control.ts';
@@ -23,8 +24,8 @@ interface ConnectResult {
 /** A communication backend, as in torch.distributed. */
 export interface Backend {
   readonly peerInfo: PeerInfo;
-  /** Whose memory the all-reduce reads. A GPU engine without NCCL reduces on the CPU. */
-  readonly device: 'cpu' | 'gpu';
+  /** Inputs to planAllReduce. */
+  readonly sizes: Pick<AllReduceInputs, 'device' | 'chunkBytes' | 'computeThreadBytes'>;
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   /** Prepares the all-reduce for the agreed plan. */
@@ -70,7 +71,7 @@ async function openChannels(
   channels.onFailure(onFailure);
   return {
     peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ncclHosts: [], ...channels.endpoint },
-    device: 'cpu',
+    sizes: sizes.cpu,
     connect: async (ranks) => {
       await channels.connect(
         ranks.map((peer) => ({ host: peer.host ?? '', port: peer.port, channels: peer.channels })),
@@ -93,14 +94,14 @@ function openNccl(
   { compute, built, onNetwork, onWarning }: BackendOptions,
   device: DeviceHandshake,
 ): Backend {
-  if (config.communication.algorithm !== 'Auto') {
+  if (device.usesCollectives && config.communication.algorithm !== 'Auto') {
     const message = "NCCL's collectives choose their own algorithm; omit communication.algorithm or set it to Auto";
     throw new WorkerError({ class: 'configuration', reason: 'BadConfiguration', message });
   }
   const { hosts: ncclHosts = [], node } = fabric?.() ?? {};
   return {
     peerInfo: { ...device, port: 0, channels: 0, ncclHosts, node },
-    device: 'gpu',
+    sizes: device.usesCollectives ? sizes.gpu : sizes.sendReceive,
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');
       log.info(`${device.device}, ${device.library}: ${settings}; connecting the GPUs`);
@@ -118,7 +119,7 @@ function openNccl(
       return { constants, built };
     },
     open: async (plan, constants) => ({ kind: 'device', plan, constants }),
-    broadcast: (tensors) => compute.broadcast(tensors),
+    ...(device.usesCollectives && { broadcast: (tensors) => compute.broadcast(tensors) }),
     abort: () => {}, // Closing the compute thread cancels its collectives.
     close: async () => {},
   };

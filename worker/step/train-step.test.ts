@@ -55,6 +55,7 @@ async function openGroup(
     const own = await openEngine(engineName);
     const device = reducerKind === 'device' ? group.attach(own, rank) : undefined;
     const engine: Engine = device ?? own;
+    const order = 'Priority';
     const training = await buildTraining({
       program,
       parameters: {},
@@ -64,7 +65,7 @@ async function openGroup(
       engine,
       forwardSegments: 2,
       compilation: { store },
-      ranks: { worldSize },
+      ranks: { worldSize, order },
       bucketSizes: { bucketBytes, maxBytes: bucketBytes },
     });
     const { graph, buckets, optimizer, initial } = training;

@@ -8,10 +8,12 @@
 
 namespace hayate {
 
-// A stream with higher priority than the compute stream, because peers wait for its results.
+// A stream with higher priority than the compute stream, because peers wait for its results. Give each stream a
+// distinct priority: streams of equal priority may share a hardware queue and block each other.
 class GpuPriorityStream {
  public:
-  GpuPriorityStream();
+  // 0 is the highest priority, 1 the next.
+  explicit GpuPriorityStream(int behind = 0);
   ~GpuPriorityStream();
   GpuPriorityStream(const GpuPriorityStream&) = delete;
 

@@ -1,0 +1,84 @@
+/** Process entry point of one rank in all-reduce.test.ts. */
+import assert from 'node:assert/strict';
+import { Worker } from 'node:worker_threads';
+import type { AllReducePlan, Bucket } from '../../../../communication/types.ts';
+import type { Handle } from '../../../tensor.ts';
+import { accessThroughEmulator, accessThroughXla } from '../../nccl/testing/buffer-access.ts';
+import { openPjrtClient } from '../../pjrt/open.ts';
+import { SendReceiveAllReduce } from '../all-reduce.ts';
+
+const emulator = process.env['EMULATED_GPU'];
+const client = openPjrtClient(emulator === undefined ? 'gpu' : 'cpu', process.env);
+const access = emulator === undefined ? accessThroughXla(client) : accessThroughEmulator(client, emulator);
+const allReduce = new SendReceiveAllReduce(client);
+
+const rank = Number(process.argv[2]);
+let cancelled: Int32Array;
+let buckets: readonly Bucket[];
+let gradients: Handle;
+
+const offsetOf = (bucket: number) => buckets.slice(0, bucket).reduce((sum, { elements }) => sum + elements, 0);
+
+const commands = {
+  library: () => allReduce.library,
+  uniqueId: () => allReduce.getUniqueId(),
+  connect(uniqueId: Uint8Array, worldSize: number, timeoutMs: number) {
+    cancelled = new Int32Array(new SharedArrayBuffer(4));
+    allReduce.connect(uniqueId, { rank, worldSize }, { cancelled, timeoutMs });
+  },
+  calibrate: (worldSize: number) => allReduce.calibrate(client, { rank, worldSize }),
+  /** Uses another thread, because this one may be blocked by then. */
+  cancelAfter(delayMs: number) {
+    const source = `setTimeout(() => { require('node:worker_threads').workerData[0] = 1; }, ${delayMs});`;
+    new Worker(source, { eval: true, workerData: cancelled }).unref();
+  },
+  /** The last bucket is the host bucket. Returns whether the ranks have peer access. */
+  prepare(plan: AllReducePlan) {
+    buckets = plan.buckets.slice(0, -1);
+    allReduce.prepare(plan);
+    const type = buckets[0]?.elementBytes === 2 ? 'bf16' : 'f32';
+    // The first buffer moves the gradients away from the start of the arena.
+    gradients = allReduce.allocate([
+      { type, shape: [3] },
+      { type, shape: [offsetOf(buckets.length)] },
+    ])[1] as Handle;
+    return allReduce.hasWindows;
+  },
+  /** Starts the buckets in the order of a backward pass, and joins them in that of a forward pass. */
+  step(local: Uint8Array) {
+    allReduce.startFromHost(buckets.length, Float32Array.of(1, rank, 1001));
+    access.write(gradients, local);
+    const isTimed = emulator === undefined;
+    const times = buckets
+      .toReversed()
+      .flatMap(({ id }) => allReduce.start({ bucket: id, first: offsetOf(id) }, gradients, isTimed) ?? []);
+    for (const { id } of buckets) allReduce.join(id);
+    const counts = [...allReduce.awaitOnHost(buckets.length)];
+    const sums = access.read(gradients);
+    allReduce.check();
+    for (const { started, ended } of times) assert.ok(client.between(started, ended) >= 0);
+    assert.ok(allReduce.waitedSeconds() >= 0);
+    return { sums, counts };
+  },
+  /** All-reduces the host bucket while rank 0's compute stream waits for a bucket that no other rank starts. */
+  countWhileStalled() {
+    allReduce.startFromHost(buckets.length, Float32Array.of(1, rank, 1001));
+    if (rank === 0) {
+      allReduce.start({ bucket: 0, first: 0 }, gradients);
+      allReduce.join(0);
+    }
+    return [...allReduce.awaitOnHost(buckets.length)];
+  },
+  close: () => allReduce.close(),
+};
+
+export type Commands = typeof commands;
+
+process.on('message', ([name, args]: [keyof Commands, unknown[]]) => {
+  try {
+    process.send?.({ result: Reflect.apply(commands[name], undefined, args) });
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException;
+    process.send?.({ failure: { code, message } });
+  }
+});
