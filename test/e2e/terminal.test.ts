@@ -59,7 +59,14 @@ describe('what a run tells its user @e2e', function () {
   });
 
   it('is a failure of the program, once, after all that it has printed', async () => {
-    edit('model: (tf) =>', "model: (typo) => (Array.from({ length: 50 }, (_, at) => console.log('line', at)), 0) ||");
+    // The first failure ends the other rank, perhaps before it has printed anything. So both print before either fails.
+    const printAndWait = `(() => {
+      for (let at = 0; at < 50; at++) console.log('line', at);
+      const [fs, file] = [process.getBuiltinModule('fs'), ${JSON.stringify(join(cwd, 'printed'))}];
+      fs.appendFileSync(file, '.');
+      while (fs.statSync(file).size < 2);
+    })()`;
+    edit('model: (tf) =>', `model: (typo) => ${printAndWait} ||`);
     const { status, out } = await run(['run', 'job.yaml']);
     assert.equal(status, 1);
     assert.equal(out.split('tf is not defined').length, 2, out);
