@@ -20,6 +20,12 @@ describe('CI steps', () => {
     assert.equal(status, 1);
   });
 
+  it('repeat what has failed after the last step', () => {
+    const mocha = String.raw`printf "  1 passing\n  1 failing\n\n  1) adds\n"; false`;
+    const { stdout } = ci(`step unit '${mocha}'; step lint 'echo no-var; false'; step last 'echo fine'`);
+    assert.match(stdout, /^fine\n\n== unit failed:\n {2}1 failing\n {2}1\) adds\n\n== lint failed:\nno-var\n/m);
+  });
+
   it('stop a background command that is still running at the end @linux', () => {
     // The command keeps descriptor 3, a copy of stdout, open, so spawnSync would time out if it survived.
     const command = `exec 3>&1; when_idle sleep 100; until chrt --pid $! | grep -q IDLE; do sleep 0.05; done`;
