@@ -20,11 +20,21 @@ export function displayPath(path: string, cwd: string): string {
   return short.startsWith('..') ? path : short;
 }
 
-/** Formats the log tail that follows the report of a failed job. A worker that logged its error has said it all. */
-export function logTail(source: string, lines: readonly string[]): string[] {
+/**
+ * Formats the log tail that follows the report of a failed job. If the worker has logged its error, the report has that
+ * already, and only the program's output is new. That of the first worker has been shown while it ran.
+ */
+export function logTail(pod: string, lines: readonly string[], path?: string): string[] {
   if (lines.length === 0) return [];
-  if (lines.some((line) => line.startsWith('{"level":50,'))) return [`  see the log of ${source}`];
-  return ['', `The last ${count(lines.length, 'line')} of ${source}:`, ...lines.map((line) => `  ${line}`)];
+  const source = path === undefined ? pod : `${pod} (${path})`;
+  const block = (what: string, shown: readonly string[]) => [
+    '',
+    `The last ${what} of ${source}:`,
+    ...shown.map((line) => `  ${line}`),
+  ];
+  if (!lines.some((line) => line.startsWith('{"level":50,'))) return block(count(lines.length, 'line'), lines);
+  const output = /-w0-a\d+$/.test(pod) ? [] : lines.filter((line) => !line.startsWith('{"level":'));
+  return output.length === 0 ? [`  see the log of ${source}`] : block('output', output);
 }
 
 /** Formats a table. The last column is left-aligned; the others are right-aligned. */

@@ -181,6 +181,7 @@ async function apply<T extends KubeObject>(cluster: Cluster, resource: Resource,
 /** Log tail of the worker that failed first. */
 function failureTail({ state }: JobResult, directory: string): string[] {
   const pod = state.phase === 'Failed' ? lastRootCause(state.failures)?.pod : undefined;
-  const log = pod === undefined ? undefined : readLogTail(directory, state.namespace, pod, tailLines);
-  return log === undefined ? [] : logTail(`${pod} (${log.path})`, log.lines);
+  if (pod === undefined) return [];
+  const log = readLogTail(directory, state.namespace, pod, tailLines);
+  return log === undefined ? [] : logTail(pod, log.lines, log.path);
 }
