@@ -97,7 +97,8 @@ export class Outliner {
 
   /** The backward segment of the variable's first use, by the end of which its local gradient is final. */
   gradientSegment({ value, localGradient }: Variable): number {
-    const firstUse = this.#firstSegment.get(value) ?? this.middle;
+    // A custom gradient can read a weight that the forward pass does not. Its mirror image would be a forward segment.
+    const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
   }
 

@@ -88,6 +88,32 @@ describe('segmentTraining', () => {
       }
     });
   });
+
+  it('awaits the previous gradient of a weight that only the backward pass reads, before it packs the next', () => {
+    const [x, weight, hidden, loss] = [0, 1, 2, 3];
+    const node = (id: number, list: ValueId[], role: Node['role']): Node => {
+      return { id, kernel: 'Conv3D', inputs: { list }, attrs: {}, outputs: [hidden + id], layer: 1, role };
+    };
+    const variable = { shape: [1], layer: 1, kind: 'trained' } as const;
+    const captured: Graph = {
+      values: [0, 1, 2, 3, 4, 5].map((id) => ({ id, shape: [1], dtype: 'float32', bytes: 4 })),
+      nodes: [node(0, [x], 'forward'), node(1, [hidden], 'forward'), node(2, [x, weight], 'inputGradient')],
+      variables: [
+        { ...variable, index: 0, name: 'read', value: weight, localGradient: hidden },
+        { ...variable, index: 1, name: 'unread', value: 5, localGradient: 4 },
+      ],
+      constants: [],
+      randomInputs: [],
+      feeds: [{ part: 'x', name: 'x', value: x }],
+      loss,
+      outputs: [],
+      layerCount: 1,
+    };
+    const kinds = segmentTraining(captured, { ...defaults, forwardSegments: 2, allReduce }).actions.map(
+      ({ kind }) => kind,
+    );
+    assert.ok(kinds.lastIndexOf('await') < kinds.indexOf('markReady'), kinds.join());
+  });
 });
 
 describe('segmentTraining of a transformer', () => {
