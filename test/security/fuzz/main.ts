@@ -7,7 +7,7 @@ const [runs, seed, selected = ''] = process.argv.slice(2);
 const watchdog = new Worker(new URL('./watchdog.ts', import.meta.url));
 
 for (const [name, { valid, mutation, read }] of Object.entries(readers)) {
-  if (!name.includes(selected)) continue;
+  if (selected !== '' && name !== selected) continue;
   await read(Buffer.from(valid));
   let refused = 0;
   for (const [run, mutate] of fc.sample(fc.noBias(mutation), { numRuns: Number(runs), seed: Number(seed) }).entries()) {
