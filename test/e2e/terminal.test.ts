@@ -58,18 +58,23 @@ describe('what a run tells its user @e2e', function () {
     );
   });
 
-  const printLines = "Array.from({ length: 50 }, (_, at) => console.log('line', at))";
-
   it('is a failure of the program, once, after all that it has printed', async () => {
-    edit('model: (tf) =>', `model: (typo) => ${printLines} &&`);
+    // The first failure ends the other rank, perhaps before it has printed anything. So both print before either fails.
+    const printAndWait = `(() => {
+      for (let at = 0; at < 50; at++) console.log('line', at);
+      const [fs, file] = [process.getBuiltinModule('fs'), ${JSON.stringify(join(cwd, 'printed'))}];
+      fs.appendFileSync(file, '.');
+      while (fs.statSync(file).size < 2);
+    })()`;
+    edit('model: (tf) =>', `model: (typo) => ${printAndWait} ||`);
     const { status, out } = await run(['run', 'job.yaml']);
     assert.equal(status, 1);
     assert.equal(out.split('tf is not defined').length, 2, out);
-    // Either rank may fail first, and end the other before it has printed anything.
-    assert.match(out, /^ *line 49$/m);
+    assert.match(out, /^line 49$/m);
   });
 
   it('is the last output of the worker that failed, although only that of rank 0 is followed', async () => {
+    const printLines = "Array.from({ length: 50 }, (_, at) => console.log('line', at))";
     edit('startSample }) {', `startSample }) { if (rank === 1) throw new Error(String(${printLines}.length));`);
     const { status, out } = await run(['run', 'job.yaml']);
     assert.equal(status, 1);

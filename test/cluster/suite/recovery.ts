@@ -39,7 +39,8 @@ describe('A job with persistent checkpoints', () => {
   /** Injects a fault after the first checkpoint, and checks that the final weights match a fault-free run. */
   const survives = async (name: string, injectFault: () => Promise<unknown>): Promise<TrainingJobStatus> => {
     await start(name);
-    await jobUntil(name, ({ checkpoint }) => (checkpoint?.step ?? 0) > 0);
+    // The first checkpoint can precede the readiness probes, and a failure until then restarts all workers.
+    await jobUntil(name, ({ phase, checkpoint }) => phase === 'Running' && (checkpoint?.step ?? 0) > 0);
     await injectFault();
     const status = await waitForSuccess(name);
     assert.equal(status.progress?.weightsDigest, undisturbed);
