@@ -136,6 +136,8 @@ describe('fine-tuning methods', function () {
     it('names a row whose answers are equal', async () => {
       const { dataset } = await open('dpo', 'llama3', [...pairs, { prompt: 'a', chosen: 'b', rejected: 'b' }]);
       await assert.rejects(dataset, /line 3.*different values in the columns chosen and rejected/);
+      const unnamed = await open('dpo', 'llama3', [...pairs, { question: 'a', chosen: 'b', rejected: 'c' }]);
+      await assert.rejects(unnamed.dataset, /line 3.*has no prompt/);
     });
 
     it("refuses a program's second model unless it is a frozen copy", async () => {

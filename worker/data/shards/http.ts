@@ -38,6 +38,7 @@ export class HttpFile {
   readonly #url: URL;
   readonly #options: HttpOptions;
   #sizeBytes: number | undefined;
+  #etag: string | undefined;
   #redirect: Redirect | undefined;
 
   constructor(url: URL, options: HttpOptions) {
@@ -52,6 +53,12 @@ export class HttpFile {
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
     return this.#sizeBytes;
+  }
+
+  /** Only a strong ETag promises the same bytes, and only for one URL with its query (RFC 9110, section 8.8.3). */
+  async version(): Promise<string | undefined> {
+    if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
+    return this.#etag?.startsWith('"') ? [this.#url.search, this.#sizeBytes, this.#etag].join() : undefined;
   }
 
   /** After a network error, continues at the first byte that was not received. */
@@ -130,6 +137,7 @@ export class HttpFile {
       this.#sizeBytes ??= Number(size);
       if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
     }
+    this.#etag ??= headers['etag'];
     if (status === 206 && Number(first) !== offset) throw this.#invalid('the server sent the wrong range');
     if (status === 200 && offset > 0)
       this.#options.warn(`${this.#url.origin} ignores range requests, so every read starts at the beginning of a file`);

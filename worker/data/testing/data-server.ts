@@ -14,6 +14,7 @@ export class DataServer {
   readonly faults: Fault[] = [];
   readonly requests: IncomingMessage[] = [];
   sentBytes = 0;
+  etag: string | undefined;
   readonly #server = createServer((request, response) => this.#respond(request, response));
 
   static async start(): Promise<DataServer> {
@@ -50,6 +51,7 @@ export class DataServer {
     const range = body.length === 0 ? '*' : `${from}-${Number(from) + body.length - 1}`;
     response.statusCode = body.length === 0 ? 416 : 206;
     response.setHeader('content-range', `bytes ${range}/${all.length}`);
+    if (this.etag !== undefined) response.setHeader('etag', this.etag);
     this.sentBytes += body.length;
     (this.faults.shift() ?? (() => response.end(body)))(response, body);
   }

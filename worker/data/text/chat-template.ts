@@ -30,6 +30,7 @@ export class ChatTemplate {
   readonly #plain: Render;
   readonly #tagged: Render | undefined;
   readonly #specialTokens: Readonly<Record<string, string>>;
+  readonly #hasToolCalls: boolean;
   readonly #frames = new Map<string, TurnFrame>();
 
   /**
@@ -51,6 +52,7 @@ export class ChatTemplate {
       throw new ProgramError('badBatch', `${problem}; set chatTemplate to another one`, { cause });
     }
     this.#specialTokens = specialTokens;
+    this.#hasToolCalls = source.includes('tool_calls');
   }
 
   /** Like `apply_chat_template` of transformers. Throws if the template raises an error. */
@@ -61,6 +63,25 @@ export class ChatTemplate {
       const problem = `the chat template raises an error: ${(cause as Error).message}`;
       throw new Error(`${problem}; change the messages or set chatTemplate`, { cause });
     }
+  }
+
+  /**
+   * Many templates skip the roles and fields that they do not know. Throws if that has happened to a chat.
+   * @param text the rendered chat
+   */
+  requireComplete({ messages, variables }: Chat, text: string): void {
+    const leftOut = (part: string) =>
+      new Error(`the chat template leaves out ${part}; change the messages or set chatTemplate`);
+    const calling = messages.findIndex(({ tool_calls: calls }) => Array.isArray(calls) && calls.length > 0);
+    if (calling >= 0 && !this.#hasToolCalls) throw leftOut(`the tool_calls of message ${calling + 1}`);
+    // A template may also escape or edit a message, so one that does not occur is rendered again with a mark.
+    const mark = (at: number) => `${opening}${at}${closing}`;
+    const isAbsent = messages.map(({ role, content }) => role !== 'assistant' && !text.includes(content.trim()));
+    if (!isAbsent.includes(true)) return;
+    const marked = messages.map((each, at) => (isAbsent[at] ? { ...each, content: each.content + mark(at) } : each));
+    const rendered = this.render(marked, variables);
+    const missing = messages.findIndex((_, at) => isAbsent[at] && !rendered.includes(mark(at)));
+    if (missing >= 0) throw leftOut(`message ${missing + 1} (${messages[missing]!.role})`);
   }
 
   /**

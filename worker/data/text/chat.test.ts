@@ -3,7 +3,8 @@ import { mkdirSync, readFileSync } from 'node:fs';
 import { fromPretrained } from '../../model-files/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { DataServer } from '../testing/data-server.ts';
-import { type TextDatasetOptions, textDataset } from './text-dataset.ts';
+import { compileJinja } from './jinja.ts';
+import { openCorpus, type TextDatasetOptions, textDataset } from './text-dataset.ts';
 
 interface Case {
   template: string | null;
@@ -57,6 +58,11 @@ describe('Chats and completions', () => {
           const source = reference.templates[template ?? ''];
           const chatTemplate = hasTags ? source : source && withoutTags(source);
           const options = { tokenizer: tokenizers[name]!, chatTemplate, assistantOnlyLoss };
+          // TRL trains on an empty answer instead.
+          if (JSON.stringify(row).includes('tool_calls') && template !== 'reasoning') {
+            await assert.rejects(open([row], options), /leaves out the tool_calls/);
+            continue;
+          }
           const { x, y } = await (await open([row], options)).getItem(0);
           const padded = (values: number[], padding: number) => Array.from(x, (_, at) => values[at] ?? padding);
           const expected = { template, row, x: padded(ids, 0), y: padded(labels.slice(1), -100) };
@@ -84,6 +90,62 @@ describe('Chats and completions', () => {
     assert.deepEqual(await first({ instruction: 'a', input: 'b', output: 'dog' }), expected);
   });
 
+  it('keep the system prompt and the history that ShareGPT and Alpaca rows have as columns', async () => {
+    const first = async (row: object) => await (await open([row])).getItem(0);
+    const system = { role: 'system', content: 'red' };
+    const expected = await first({ messages: [system, user, assistant] });
+    assert.deepEqual(await first({ system: 'red', conversations: [user, assistant] }), expected);
+    assert.deepEqual(await first({ system: 'red', conversations: [system, user, assistant] }), expected);
+    assert.deepEqual(await first({ system: 'red', instruction: 'cat', output: 'dog' }), expected);
+    assert.deepEqual(
+      await first({ system: '', history: [['cat', 'dog']], instruction: 'cat', output: 'dog' }),
+      await first({ prompt: [user, assistant, user], completion: [assistant] }),
+    );
+  });
+
+  it('are the same if every list and object is the JSON text of a CSV cell', async () => {
+    const chatTemplate = `{{ colour }}{{ tools | tojson }}${reference.templates['chatml']}`;
+    const checksumOf = async (row: object, format: 'preference' | undefined) => {
+      const options = { tokenizer: tokenizers['sentence_piece']!, chatTemplate, format };
+      return (await openCorpus(server.write('a.jsonl', JSON.stringify(row)), options)).corpus.checksum;
+    };
+    const other = { ...assistant, content: 'red' };
+    for (const [row, format] of [
+      [{ messages: [user, assistant], tools: [{ name: 'a' }], chat_template_kwargs: { colour: 'red' } }],
+      [{ prompt: [user], completion: [assistant] }],
+      [{ prompt: [user], chosen: [assistant], rejected: [other] }, 'preference'],
+      [{ chosen: [user, assistant], rejected: [user, other] }, 'preference'],
+    ] as const) {
+      const cells = Object.fromEntries(Object.entries(row).map(([name, value]) => [name, JSON.stringify(value)]));
+      assert.equal(await checksumOf(cells, format), await checksumOf(row, format), Object.keys(row).join());
+    }
+  });
+
+  it("strip only the characters that the template names, so that Qwen3's keeps an answer's indentation", () => {
+    const render = compileJinja(
+      "{{ a.lstrip('\\n') }}|{{ a.rstrip('\\n') }}|{{ a.strip('\\n x') }}|{{ a.strip(none) }}",
+    );
+    assert.equal(render({ a: '\n  x y \n' }), '  x y \n|\n  x y |y|x y');
+  });
+
+  it('refuse a row of which the template would leave out a message or a tool call', async () => {
+    const chatTemplate = `{% for m in messages if m.role != 'developer' %}[INST]{{ m.content | upper }}</s>{% endfor %}`;
+    const options = { chatTemplate, assistantOnlyLoss: false };
+    await open([{ messages: [user, assistant] }], options);
+    const developer = { role: 'developer', content: 'Be brief.' };
+    await assert.rejects(
+      open([{ messages: [user, developer, assistant] }], options),
+      /leaves out message 2 .developer/,
+    );
+    const call = { role: 'assistant', content: null, tool_calls: [{ function: { name: 'f', arguments: {} } }] };
+    await assert.rejects(open([{ messages: [user, call] }], options), /leaves out the tool_calls of message 2/);
+    await open([{ messages: [user, { ...assistant, tool_calls: [] }] }], options);
+    await open([{ messages: [user, call] }], {
+      ...options,
+      chatTemplate: `${chatTemplate}{{ messages[1].tool_calls }}`,
+    });
+  });
+
   it('name a bad row by file and line', async () => {
     const good = { messages: [user, assistant] };
     const raising = "{% if messages[0].role == 'system' %}{{ raise_exception('no system role') }}{% endif %}";
@@ -94,6 +156,9 @@ describe('Chats and completions', () => {
       [{ messages: [user, { role: 'assistant', content: '' }] }, /no trainable tokens/],
       [{ messages: [user, { role: 'assistant' }] }, /content of message 2/],
       [{ messages: [{ ...user, role: 'system' }, assistant] }, /raises an error: no system role; change/],
+      [{ messages: [user, { ...assistant, weight: 0 }] }, /message 2 has the weight 0/],
+      [{ ...good, tools: { name: 'a' } }, /column tools is not a list/],
+      [{ ...good, chat_template_kwargs: [] }, /column chat_template_kwargs is not an object/],
       [{ text: 'a' }, /column messages is not a list/],
     ] as const)
       await assert.rejects(

@@ -47,6 +47,28 @@ describe('A corpus', function () {
     assert.notEqual((await open()).checksum, onDisk.checksum);
   });
 
+  it('is not downloaded again while its server sends the same strong ETag @integration', async () => {
+    const publish = (text: string, etag: string) => {
+      server.write('remote.jsonl', `${JSON.stringify({ text, other: 'x'.repeat(150_000) })}\n`.repeat(2));
+      server.etag = etag;
+    };
+    const open = async (query = '') => {
+      server.sentBytes = 0;
+      return (await inScope(() => openCorpus(server.url(`remote.jsonl${query}`), { tokenizer }))).corpus.checksum;
+    };
+    publish('AB', '"1"');
+    const first = await open();
+    assert.deepEqual([await open(), server.sentBytes], [first, 1]);
+    publish('BA', '"1"');
+    assert.notEqual(await open('?another-file'), first);
+    publish('BA', '"2"');
+    assert.notEqual(await open(), first);
+    publish('BA', 'W/"3"');
+    await open();
+    publish('AB', 'W/"3"');
+    assert.equal(await open(), first);
+  });
+
   it('is written by one of its readers, even after one was killed or failed', async () => {
     const root = server.path('locks');
     mkdirSync(join(root, 'key.lock'), { recursive: true });

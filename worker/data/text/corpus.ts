@@ -116,7 +116,7 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** Changes with the file's content. Not every HTTP server has a validator that does, so its file is read. */
+/** Changes with the file's content. A file without a version, as from a server without strong ETags, is read. */
 async function versionOf(file: DataFile): Promise<string> {
   const known = await file.version?.();
   if (known !== undefined) return [file.name, known].join();

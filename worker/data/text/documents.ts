@@ -53,6 +53,8 @@ const knownColumns = [
   'instruction',
   'input',
   'output',
+  'system',
+  'history',
 ];
 
 export function columnsOf({ format, column, promptColumn, labels }: RowFormat): string[] {
@@ -90,15 +92,22 @@ export function exampleOf(row: unknown, format: TextFormat, { column, promptColu
     case 'text':
       return { kind: 'text', text: text(column ?? 'text') };
     case 'messages':
-      return chatOf(row, [], messagesOf(row, column ?? ('conversations' in row ? 'conversations' : 'messages')));
+      if (column !== undefined || !('conversations' in row))
+        return chatOf(row, [], messagesOf(row, column ?? 'messages'));
+      return chatOf(row, [], withSystem(row, messagesOf(row, 'conversations')));
     case 'alpaca': {
       const content = [text('instruction'), row['input'] ? text('input') : []].flat().join('\n\n');
-      return chatOf(row, [{ role: 'user', content }], [{ role: 'assistant', content: text('output') }]);
+      const turns = [...listOf(row, 'history'), [content, text('output')]].flatMap((turn) =>
+        ['user', 'assistant'].map((role, at) => ({ role, content: Array.isArray(turn) ? turn[at] : undefined })),
+      );
+      const messages = withSystem(row, messagesOf({ turns }, 'turns'));
+      return chatOf(row, messages.slice(0, -1), messages.slice(-1));
     }
     case 'prompt-completion': {
       const prompt = promptColumn ?? 'prompt';
       const completion = column ?? ('text' in row && !('completion' in row) ? 'text' : 'completion');
-      if (Array.isArray(row[prompt])) return chatOf(row, messagesOf(row, prompt), messagesOf(row, completion));
+      if (isChat(row[prompt]) && isChat(row[completion]))
+        return chatOf(row, messagesOf(row, prompt), messagesOf(row, completion));
       return { kind: 'completion', prompt: text(prompt), text: text(completion) };
     }
     case 'preference':
@@ -125,9 +134,8 @@ function preferenceOf(row: Readonly<Record<string, unknown>>, text: (column: str
     throw new Error(`the row needs different values in the columns chosen and rejected, but is ${textOf(row)}`);
   const pair = (of: (column: string) => Document) =>
     ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
-  if (Array.isArray(row['chosen'])) {
-    if (Array.isArray(row['prompt']))
-      return pair((name) => chatOf(row, messagesOf(row, 'prompt'), messagesOf(row, name)));
+  if (isChat(row['chosen'])) {
+    if (isChat(row['prompt'])) return pair((name) => chatOf(row, messagesOf(row, 'prompt'), messagesOf(row, name)));
     const [chosen, rejected] = ['chosen', 'rejected'].map((name) =>
       messagesOf(row, name).map((each) => JSON.stringify(each)),
     );
@@ -139,6 +147,7 @@ function preferenceOf(row: Readonly<Record<string, unknown>>, text: (column: str
   if ('prompt' in row) return pair((name) => ({ kind: 'completion', prompt: text('prompt'), text: text(name) }));
   const common = text('chosen').slice(0, commonLength(text('chosen').split(''), text('rejected').split('')));
   const prompt = common.replace(/[ \ud800-\udbff]$/, '');
+  if (prompt === '') throw new Error('the row has no prompt: it lacks that column, and the answers do not begin alike');
   return pair((name) => ({ kind: 'completion', prompt, text: text(name).slice(prompt.length) }));
 }
 
@@ -154,10 +163,30 @@ const shareGptRoles = new Map<unknown, string>([
   ['gpt', 'assistant'],
 ]);
 
+/** A CSV file has no lists or objects, only their JSON. */
+function valueOf(cell: unknown): unknown {
+  if (typeof cell !== 'string') return cell ?? undefined;
+  return /^\s*[[{]|^null$/.test(cell) ? (parseBoundedJson(cell) ?? undefined) : cell || undefined;
+}
+
+/** For a column that has either text or messages. */
+const isChat = (cell: unknown) =>
+  Array.isArray(cell) || (typeof cell === 'string' && /^\[\s*\{.*["']role["']: ?["'](user|assistant)["']/s.test(cell));
+
+function listOf(row: Readonly<Record<string, unknown>>, column: string): unknown[] {
+  const list = valueOf(row[column]) ?? [];
+  if (!Array.isArray(list)) throw new Error(`column ${column} is not a list in ${textOf(row)}`);
+  return list;
+}
+
+/** ShareGPT and Alpaca rows may have their system prompt in a column. */
+function withSystem({ system }: Readonly<Record<string, unknown>>, messages: Message[]): Message[] {
+  if (typeof system !== 'string' || system === '' || messages[0]?.role === 'system') return messages;
+  return [{ role: 'system', content: system }, ...messages];
+}
+
 function messagesOf(row: Readonly<Record<string, unknown>>, column: string): Message[] {
-  // A CSV file has no lists.
-  const cell = row[column];
-  const messages = typeof cell === 'string' && cell.startsWith('[') ? parseBoundedJson(cell) : cell;
+  const messages = valueOf(row[column]);
   if (!Array.isArray(messages)) throw new Error(`column ${column} is not a list of messages in ${textOf(row)}`);
   return messages.map((message: unknown, at) => {
     if (!isRecord(message)) throw new Error(`message ${at + 1} is not an object with a role and a content`);
@@ -167,15 +196,17 @@ function messagesOf(row: Readonly<Record<string, unknown>>, column: string): Mes
     if (typeof role !== 'string' || !roles.includes(role))
       throw new Error(`message ${at + 1} has the unknown role ${textOf(role)}, and not one of ${roles.join(', ')}`);
     if (typeof content !== 'string') throw new Error(`the content of message ${at + 1} is not a string`);
+    if (role === 'assistant' && fields['weight'] === 0)
+      throw new Error(`message ${at + 1} has the weight 0, but all turns of the assistant would be trained`);
     return { ...fields, role, content };
   });
 }
 
 function chatOf(row: Readonly<Record<string, unknown>>, prompt: Message[], completion: Message[]): Chat {
   if (!completion.some(({ role }) => role === 'assistant')) throw new Error('the row has no assistant turn');
-  const { tools: given, chat_template_kwargs: others } = row;
-  const tools: unknown = typeof given === 'string' && given !== '' ? JSON.parse(given) : given;
-  const variables = { ...(Array.isArray(tools) && tools.length > 0 && { tools }), ...(isRecord(others) && others) };
+  const [tools, others] = [listOf(row, 'tools'), valueOf(row['chat_template_kwargs']) ?? {}];
+  if (!isRecord(others)) throw new Error(`column chat_template_kwargs is not an object in ${textOf(row)}`);
+  const variables = { ...(tools.length > 0 && { tools }), ...others };
   return { kind: 'chat', messages: [...prompt, ...completion], promptMessages: prompt.length, variables };
 }
 

@@ -78,6 +78,7 @@ export class Encoder {
     const encode = (text: string) => this.#tokenizer.encode(checked(text), { addSpecialTokens: false });
     const { messages, promptMessages, variables } = chat;
     const text = template.render(messages, variables);
+    template.requireComplete(chat, text);
     const ids = encode(text);
     if (assistantOnlyLoss)
       return labelled(ids, tokenSpans(this.#tokenizer, text, ids, template.assistantSpans(chat, text)));

@@ -8,8 +8,17 @@ interface Jinja {
     environment: unknown,
   ) => {
     run(program: unknown): { value: string };
-    evaluate(node: unknown, environment: unknown): { value?: { length?: number } | null };
+    evaluate(node: Node | undefined, environment: unknown): Value;
   };
+}
+interface Node {
+  type: string;
+  value?: unknown;
+  callee?: { object?: Node; property?: Node };
+  args?: Node[];
+}
+interface Value {
+  value?: { length?: number } | null;
 }
 const { Template, Environment, Interpreter } = library as unknown as Jinja;
 
@@ -22,12 +31,27 @@ const maxStringLength = 1 << 25;
 class BoundedInterpreter extends Interpreter {
   #evaluations = 0;
 
-  override evaluate(node: unknown, environment: unknown) {
+  override evaluate(node: Node | undefined, environment: unknown): Value {
     if (++this.#evaluations > maxEvaluations) throw new RangeError(`it takes more than ${maxEvaluations} steps`);
-    const result = super.evaluate(node, environment);
+    const result = this.#strip(node, environment) ?? super.evaluate(node, environment);
     if ((result.value?.length ?? 0) > (Array.isArray(result.value) ? maxRange : maxStringLength))
       throw new RangeError('it builds a value that is too large');
     return result;
+  }
+
+  /** The library ignores the argument of `strip`, `lstrip` and `rstrip`, and removes all white space. */
+  #strip(node: Node | undefined, environment: unknown): Value | undefined {
+    const method = node?.callee?.property?.value;
+    if (node?.args?.length !== 1 || (method !== 'strip' && method !== 'lstrip' && method !== 'rstrip'))
+      return undefined;
+    const receiver = this.evaluate(node.callee!.object, environment);
+    const [text, characters] = [receiver.value, this.evaluate(node.args[0], environment).value];
+    if (typeof text !== 'string' || typeof characters !== 'string') return undefined;
+    const stripped = new Set(characters.split(''));
+    let [start, end] = [0, text.length];
+    if (method !== 'rstrip') while (start < end && stripped.has(text[start]!)) start++;
+    if (method !== 'lstrip') while (start < end && stripped.has(text[end - 1]!)) end--;
+    return new (receiver.constructor as new (value: string) => Value)(text.slice(start, end));
   }
 }
 
