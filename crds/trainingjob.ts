@@ -304,7 +304,7 @@ export const trainingJobStatus = z.object({
     })
     .optional()
     .describe(
-      'Tokenizing of text, and download and loading of weights, by rank 0 during startup. time: when a count last changed.',
+      'Tokenizing of text, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
     ),
   scheduling: schedulingStatus.optional(),
   goodput: goodput.optional(),

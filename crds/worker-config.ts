@@ -212,8 +212,10 @@ export const workerReport = z.object({
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
   /** Progress of tokenizing text, until compilation or training starts. */
   tokenizedRows: z.int().optional(),
-  /** Progress of downloading pretrained weights, until training starts. */
-  download: z.object({ bytes: z.int(), totalBytes: z.number() }).optional(),
+  /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
+  download: z
+    .object({ bytes: z.int(), totalBytes: z.number(), kind: z.enum(['checkpoint', 'broadcast']).optional() })
+    .optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
   loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
@@ -249,6 +251,13 @@ export const workerReport = z.object({
   weightsDigest: z.string().optional(),
 });
 export type WorkerReport = z.output<typeof workerReport>;
+
+export type Transfer = NonNullable<WorkerReport['download']>;
+
+export function describeTransfer({ kind }: Transfer): string {
+  if (kind === undefined) return 'downloading the weights';
+  return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
+}
 
 /** Whether rank 0 is not training, so that its step means nothing. */
 export function isOfStartup({ compilation, tokenizedRows, download, loading, lostPeer }: WorkerReport): boolean {

@@ -59,6 +59,9 @@ describe('workers with a large state', function () {
     const written = frozenFiles();
     const resumed = await resume(rig, job);
     assert.match(outputs(resumed.workers), /fetching rank 0's state of step [1-9]/);
+    // This progress restarts limits.startupSeconds.
+    assert.match(resumed.workers[0]!.output, /reading the checkpoint: [\d.]+ MiB of 36.0 MiB/);
+    assert.match(resumed.workers[0]!.output, /sending the state to the other ranks: 36.0 MiB of 36.0 MiB/);
     assert.deepEqual(frozenFiles(), [written[0]]);
     assert.equal(Math.round(resumed.stateBytes / 2 ** 20), 2 * 12);
 

@@ -43,6 +43,15 @@ describe('workers with a sharded state @native', function () {
     assert.ok(!existsSync(damaged));
   });
 
+  it('report the shards that other pods read through rank 0 as progress of the startup', async () => {
+    const parameters = { layers: 2, width: 1024 };
+    const job = { program: programNamed('large-state'), parameters, worldSize: 2, env, envByWorker: volumeOnRank0() };
+    await complete(rig, { ...job, sharding: 'Optimizer', steps: 1 });
+    const { workers } = await complete(rig, { ...job, sharding: 'Optimizer', steps: 2, attempt: 2 });
+    // Rank 0 itself holds 8 MiB of weights and half of Adam's 16 MiB.
+    assert.match(workers[0]!.output, /reading the checkpoint: 24.0 MiB of 24.0 MiB/);
+  });
+
   it('refuse weights that span pods without shared storage', async () => {
     const workers = rig.start({ worldSize: 2, sharding: 'Full', env, envByWorker: volumeOnRank0() });
     const { code, termination } = await workers[0]!.ended;

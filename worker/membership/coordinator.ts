@@ -61,6 +61,8 @@ export interface CoordinatorEnd {
 
 type FetchCall<Request> = grpc.ServerWritableStream<Request, Chunk>;
 
+type OnSent = (bytes: number) => void;
+
 /** Maximum payload of a Chunk. */
 export const chunkBytes = 512 << 10;
 
@@ -81,7 +83,7 @@ export class Coordinator {
   readonly #gathers = new Map<string, Map<number, string>>();
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
-  #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number> } | undefined;
+  #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
   readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
@@ -106,8 +108,8 @@ export class Coordinator {
   }
 
   /** Publishes rank 0's state. Resolves when it has been sent to all `ranks`. */
-  offerState(chunks: readonly Uint8Array[], ranks: readonly number[]): Promise<void> {
-    this.#state = { chunks, pendingRanks: new Set(ranks) };
+  offerState(chunks: readonly Uint8Array[], ranks: readonly number[], onSent: OnSent = () => {}): Promise<void> {
+    this.#state = { chunks, pendingRanks: new Set(ranks), onSent };
     return this.#stateSent.promise;
   }
 
@@ -253,8 +255,8 @@ export class Coordinator {
   async #fetchState(call: FetchCall<Hello>): Promise<void> {
     call.on('error', () => {});
     if (!this.#isOfAttempt(call.request) || this.#state === undefined) return refuse(call, 'state');
-    const { chunks, pendingRanks } = this.#state;
-    if (pendingRanks.has(call.request.rank)) await stream(call, chunks);
+    const { chunks, pendingRanks, onSent } = this.#state;
+    if (pendingRanks.has(call.request.rank)) await stream(call, chunks, onSent);
     if (!call.cancelled) pendingRanks.delete(call.request.rank);
     if (pendingRanks.size === 0) this.#stateSent.resolve();
     await this.#stateSent.promise;
@@ -287,13 +289,14 @@ function refuse(call: FetchCall<unknown>, what: string): void {
   call.emit('error', { code: grpc.status.FAILED_PRECONDITION, details: `no ${what} for this job and attempt` });
 }
 
-export async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[]): Promise<void> {
+export async function stream(call: FetchCall<unknown>, parts: readonly Uint8Array[], onSent?: OnSent): Promise<void> {
   for (const part of parts) {
     for (let at = 0; at < part.length; at += chunkBytes) {
       if (call.cancelled) return;
       const hasCapacity = call.write({ data: part.subarray(at, at + chunkBytes) });
       if (!hasCapacity) await drained(call);
     }
+    onSent?.(part.length);
   }
 }
 

@@ -24,7 +24,7 @@ interface ServedFiles {
   attempt: number;
   storage: FileAccess;
   /** Called for each range that has been sent. */
-  onRead?: () => void;
+  onRead?: (bytes: number) => void;
 }
 
 /**
@@ -47,7 +47,7 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
     const data = new Uint8Array(bytes);
     await stream(call, [data.subarray(0, await storage.read(pathOf(call.request), offset, data))]);
     call.end();
-    onRead?.();
+    onRead?.(bytes);
   };
   const write = async (call: AsyncIterable<FileRequest>): Promise<FileSize> => {
     const messages = call[Symbol.asyncIterator]();

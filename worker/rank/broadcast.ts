@@ -1,3 +1,4 @@
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { digestState } from '../checkpoint/digest.ts';
 import { replicated } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
@@ -7,6 +8,7 @@ import type { Backend } from './backend.ts';
 import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import type { Group } from './group.ts';
+import { TransferCounter } from './telemetry/transfer-counter.ts';
 import { WorkerError } from './termination.ts';
 
 /** The stream starts with the counters of the state, as JSON padded to this size. On CPUs, the tensors follow. */
@@ -26,6 +28,7 @@ export async function broadcastState(
   { group: { member, coordinator }, backend, compute }: { group: Group; backend: Backend; compute: ComputeLink },
   local: TrainingState,
   { step, stateDigest, fetching }: Start,
+  onProgress: (progress: Transfer) => void,
 ): Promise<TrainingState> {
   if (fetching.length === 0) return local;
   const { tensors, frozen = [], earlyStopping: _, ...counters } = local;
@@ -37,7 +40,9 @@ export async function broadcastState(
   await backend.broadcast?.(sent);
   const chunks = [header, ...(backend.broadcast ? [] : sent.flatMap(({ data }) => byteChunks(data)))];
   if (!fetching.includes(rank)) {
-    await (coordinator?.offerState(chunks, fetching) ?? member.fetchState([]));
+    const totalBytes = fetching.length * chunks.reduce((sum, { length }) => sum + length, 0);
+    const sending = new TransferCounter('broadcast', totalBytes, onProgress);
+    await (coordinator?.offerState(chunks, fetching, sending.add) ?? member.fetchState([]));
     return local;
   }
   await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, slotsOnly: true })]);

@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import type { History } from '../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../checkpoint/identity.ts';
 import type { RunResult } from '../checkpoint/result.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allocateState, shardCount } from '../checkpoint/state-buffer.ts';
+import { allocateState, allTensors, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../communication/types.ts';
 import type { BuildSummary, IdentifiedBuild } from '../compile/summary.ts';
 import { totalSteps } from '../data/epochs.ts';
-import type { DownloadProgress } from '../model-files/hugging-face/hub/repository.ts';
 import type { Backend } from './backend.ts';
 import { broadcastState, replicaDigest } from './broadcast.ts';
 import type { GradientAllReduce } from './compute/messages.ts';
@@ -25,6 +25,7 @@ import type { Retained } from './retained.ts';
 import { withNewestSnapshot } from './rollback.ts';
 import type { Saver } from './saver.ts';
 import type { ShardGroup } from './shard-group.ts';
+import { TransferCounter } from './telemetry/transfer-counter.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -63,9 +64,12 @@ export async function rendezvous(
     backend: Backend;
     compute: ComputeLink;
     /** Called once the ranks are known to have the same number of shards. */
-    openStorage: (buffer: TrainingState) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
+    openStorage: (
+      buffer: TrainingState,
+      reading: TransferCounter,
+    ) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     /** Restarts the startup timeout. */
-    onDownload: (progress: DownloadProgress) => void;
+    onDownload: (progress: Transfer) => void;
     retained: Retained;
     build: IdentifiedBuild;
   },
@@ -78,7 +82,8 @@ export async function rendezvous(
   const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot, shards: count });
   const buffer = retained.buffer ?? allocateState(layout);
   retained.buffer = undefined;
-  const { saver, shards } = await openStorage(buffer);
+  const reading = new TransferCounter('checkpoint', totalBytes(allTensors(buffer)), onDownload);
+  const { saver, shards } = await openStorage(buffer, reading);
   group.links.connecting(ranks);
   const { built, constants: measured } = await backend.connect(ranks);
   group.links.connected();
@@ -100,7 +105,7 @@ export async function rendezvous(
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   const { restored, isRestored, savesNow } = await restoreWithPeers(
     context,
-    { initial: buffer, steps, initialize },
+    { initial: buffer, steps, initialize, onRead: reading.add },
     withProgram,
     shards,
   );
@@ -134,7 +139,7 @@ export async function rendezvous(
     finished: outcome !== undefined,
     metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history, warnings }) : undefined,
   });
-  const state = await broadcastState(context, { group, backend, compute }, local, start);
+  const state = await broadcastState(context, { group, backend, compute }, local, start, onDownload);
   retained.buffer = buffer;
   const common = {
     built,

@@ -19,7 +19,7 @@ export function checkpointDirectory({ config, environment }: Pick<Context, 'conf
   return resolveLocation(environment.volume ?? '.', config.checkpoint.directory);
 }
 
-type Requirements = Omit<CheckpointRequirements, 'jobUid'>;
+type Requirements = Omit<CheckpointRequirements, 'jobUid'> & { onRead: (bytes: number) => void };
 
 /** A rank's candidate initial state and its origin. */
 export interface Restored {
@@ -136,7 +136,13 @@ async function findCheckpoint(
   requirements: Requirements,
   { uid: jobUid, directory = checkpointDirectory(context) }: { uid: string; directory?: string },
 ): Promise<CheckpointSearch> {
-  const found = await readNewest(directory, { ...requirements, jobUid }, jobStorage(context));
+  const storage = jobStorage(context);
+  const read: typeof storage.read = async (...range) => {
+    const bytes = await storage.read(...range);
+    requirements.onRead(bytes);
+    return bytes;
+  };
+  const found = await readNewest(directory, { ...requirements, jobUid }, { ...storage, read });
   for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
   if (found.frozenProblem !== undefined)
     context.log.warn(`restored the checkpoint's frozen weights from the initial weights: ${found.frozenProblem}`);

@@ -4,8 +4,9 @@ import { readJson } from '../checkpoint/file.ts';
 import { attemptDirectory } from '../checkpoint/job-directory.ts';
 import { distribute, type SendPiece } from '../checkpoint/pieces.ts';
 import { probeName, type ShardWriters } from '../checkpoint/shard-files.ts';
+import { sharded } from '../checkpoint/shards.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, hasShardedWeights, type StateLayout, shardCount } from '../checkpoint/state-buffer.ts';
+import { allTensors, hasShardedWeights, type StateLayout, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { formatAddress } from '../communication/transport/connector.ts';
 import { rankNames } from '../format.ts';
 import { openControlPort } from '../membership/control-port.ts';
@@ -19,6 +20,7 @@ import type { Group } from './group.ts';
 import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { Retained } from './retained.ts';
+import type { TransferCounter } from './telemetry/transfer-counter.ts';
 import { WorkerError } from './termination.ts';
 
 export const sharedStorageAdvice =
@@ -38,6 +40,8 @@ export interface ShardGroup extends ShardWriters {
 interface Attempt {
   group: Group;
   retained: Retained;
+  /** Also counts what other ranks read through this one. */
+  reading: TransferCounter;
   onFailure: (error: unknown) => void;
 }
 
@@ -92,7 +96,7 @@ async function exchangePieces(
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for weights that need several pods. */
 async function openFiles(
   context: Context,
-  { group, retained, onFailure }: Attempt,
+  { group, retained, reading, onFailure }: Attempt,
   layout: StateLayout,
   open: DisposableStack,
 ): Promise<Pick<ShardGroup, 'directory' | 'files' | 'isRemote'>> {
@@ -107,8 +111,8 @@ async function openFiles(
       throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
     }
     log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${sharedStorageAdvice}`);
-    const onRead = () => group.coordinator?.restartStartupTimeout();
-    open.defer(serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead }));
+    reading.totalBytes += remoteRanks.length * totalBytes(sharded(allTensors(layout)));
+    open.defer(serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead: reading.add }));
   }
   if (!remoteRanks.includes(rank)) return { directory, files: storage };
   const remote = new RemoteFiles(group.rank0()!, group.credentials, job.attempt, (why) => {

@@ -1,5 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Warning } from '@hayate/crds/warnings.ts';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
@@ -10,7 +11,6 @@ import type { Announcement, Stop } from '../membership/generated/control.ts';
 import type { Member } from '../membership/member.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { reuseMessage } from '../memory/measured-reuse.ts';
-import type { DownloadProgress } from '../model-files/hugging-face/hub/repository.ts';
 import { type Backend, openBackend } from './backend.ts';
 import type { Report } from './compute-link.ts';
 import { type Context, times } from './context.ts';
@@ -28,6 +28,7 @@ import type { Saver } from './saver.ts';
 import { openShardGroup, type ShardGroup } from './shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
+import type { TransferCounter } from './telemetry/transfer-counter.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 import { cleanUpDeletedJobs, openSaver, type TrainResult, train } from './train.ts';
 import { ValidationTracker } from './validation-tracker.ts';
@@ -159,19 +160,19 @@ class Attempt {
     });
     this.#backend = backend;
     open.defer(backend.close);
-    const openStorage = async (buffer: TrainingState) => {
-      if (shardCount(buffer) !== undefined) await this.#openShards(group, buffer);
+    const openStorage = async (buffer: TrainingState, reading: TransferCounter) => {
+      if (shardCount(buffer) !== undefined) await this.#openShards(group, buffer, reading);
       return { saver: this.#saver, shards: this.#shards };
     };
-    const onDownload = (progress: DownloadProgress) => this.#onReport({ kind: 'downloading', progress });
+    const onDownload = (progress: Transfer) => this.#onReport({ kind: 'downloading', progress });
     return await this.#failure.race(
       rendezvous(this.#context, { group, backend, compute, openStorage, onDownload, retained, build: built }),
     );
   }
 
-  async #openShards(group: Group, buffer: TrainingState): Promise<void> {
+  async #openShards(group: Group, buffer: TrainingState, reading: TransferCounter): Promise<void> {
     const { telemetry, retained } = this.#resources;
-    const attempt = { group, retained, onFailure: this.#failure.fail };
+    const attempt = { group, retained, reading, onFailure: this.#failure.fail };
     this.#shards = await openShardGroup(this.#context, attempt, buffer, this.#shardServices);
     this.#saver ??= openSaver(this.#context, this.#failure, telemetry, this.#shards.directory);
     this.#saver.setWriters(this.#shards);

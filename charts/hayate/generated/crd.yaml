@@ -933,7 +933,7 @@ versions:
                     format: date-time
               preparation:
                 type: object
-                description: "Tokenizing of text, and download and loading of weights, by rank 0 during startup. time: when a count last changed."
+                description: "Tokenizing of text, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed."
                 required:
                   - attempt
                   - time

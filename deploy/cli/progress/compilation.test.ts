@@ -28,6 +28,12 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
   });
 
+  it('shows the broadcast of weights that have been loaded', () => {
+    const download = { kind: 'broadcast' as const, bytes: 2 ** 27, totalBytes: 2 ** 28 };
+    const state = { ...starting, report: { ...report, loading: { tensors: 8, total: 8 }, download } };
+    assert.match(progressLine(state, 100, 0), /░ sending the state to the other ranks, 128 MiB of 256 MiB$/);
+  });
+
   it('shows the elapsed time of the first step', () => {
     const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
     assert.equal(plainProgress(state, 0), 'gpt2: step 0/100, first step running for 12 s');

@@ -1,4 +1,4 @@
-import type { Network } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, type Network } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { failureSummary, isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
@@ -65,13 +65,14 @@ function waitingText(state: JobState): string {
   if (state.phase === 'Starting' && done < total) {
     return `${bar(done / total)} compiling, ${done}/${total} executables, ${seconds} s`;
   }
-  const loading = state.report?.loading;
-  if (state.phase === 'Starting' && loading !== undefined) {
+  const { loading, download = { bytes: 0, totalBytes: 0 } } = state.report ?? {};
+  const { bytes, totalBytes } = download;
+  const isTransferring = bytes < totalBytes;
+  if (state.phase === 'Starting' && loading !== undefined && !isTransferring) {
     return `${bar(loading.tensors / loading.total)} loading the weights, ${loading.tensors}/${loading.total} tensors`;
   }
-  const { bytes = 0, totalBytes = 0 } = state.report?.download ?? {};
-  if (state.phase === 'Starting' && bytes < totalBytes) {
-    return `${bar(bytes / totalBytes)} downloading the weights, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
+  if (state.phase === 'Starting' && isTransferring) {
+    return `${bar(bytes / totalBytes)} ${describeTransfer(download)}, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
   }
   const rows = state.report?.tokenizedRows;
   if (state.phase === 'Starting' && rows !== undefined) return `tokenizing the data, ${rows} rows`;

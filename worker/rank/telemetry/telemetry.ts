@@ -4,10 +4,12 @@ import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
+  describeTransfer,
   type FinalReport,
   isOfStartup,
   type Network,
   type Straggler,
+  type Transfer,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
@@ -19,7 +21,6 @@ import type { CompileProgress } from '../../engine/compiler.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
-import type { DownloadProgress } from '../../model-files/hugging-face/hub/repository.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { programDirectory } from '../../program/directory.ts';
 import type { StepDone } from '../../step/messages.ts';
@@ -67,7 +68,7 @@ export class Telemetry {
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
   #tokenizedRows: number | undefined;
-  #download: DownloadProgress | undefined;
+  #download: Transfer | undefined;
   #loading: WorkerReport['loading'];
   #firstStep = 0;
   #run: Run;
@@ -158,12 +159,12 @@ export class Telemetry {
     this.#compilation.update(progress);
   }
 
-  /** Logs every tenth of the download. */
-  downloading(progress: DownloadProgress): void {
-    const { bytes, totalBytes } = progress;
+  /** Logs every tenth of a transfer. */
+  downloading(progress: Transfer): void {
+    const { bytes, totalBytes, kind } = progress;
     const tenths = (done: number) => Math.floor((10 * done) / totalBytes);
-    if (tenths(bytes) > tenths(this.#download?.bytes ?? -1))
-      this.#context.log.info(`downloading the weights: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
+    if (tenths(bytes) > tenths((this.#download?.kind === kind ? this.#download?.bytes : undefined) ?? -1))
+      this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
     this.#download = progress;
   }
 

@@ -1,0 +1,26 @@
+import type { Transfer } from '@hayate/crds/worker-config.ts';
+import { smallStateBytes } from '../../checkpoint/state-buffer.ts';
+
+/**
+ * Counts the bytes of a state that pass through a rank during startup. For a large model, that can take longer than
+ * limits.startupSeconds, which starts again with each report.
+ */
+export class TransferCounter {
+  totalBytes: number;
+  readonly #kind: Transfer['kind'];
+  readonly #report: (progress: Transfer) => void;
+  #bytes = 0;
+
+  constructor(kind: Transfer['kind'], totalBytes: number, report: (progress: Transfer) => void) {
+    this.#kind = kind;
+    this.totalBytes = totalBytes;
+    this.#report = report;
+  }
+
+  readonly add = (bytes: number): void => {
+    this.#bytes += bytes;
+    // More than the total is read if a checkpoint turns out to be corrupt.
+    const totalBytes = Math.max(this.#bytes, this.totalBytes);
+    if (this.#bytes > smallStateBytes) this.#report({ kind: this.#kind, bytes: this.#bytes, totalBytes });
+  };
+}
