@@ -32,7 +32,7 @@ describe('execInPod', () => {
         'current-context': 'test',
       });
       const pod = { namespace: 'default', name: 'reader', container: 'worker' };
-      await assert.rejects(execInPod(kubeconfig, pod, ['find'], undefined, 100), {
+      await assert.rejects(execInPod(kubeconfig, pod, ['find'], 100), {
         code: 'ExecFailed',
         message: /timed out/,
       });

@@ -11,7 +11,6 @@ export class ExecError extends Error {
 /**
  * Runs a command in a container, like `kubectl exec`, and returns its stdout.
  * @param kubeconfig kubeconfig contents
- * @param onOutput receives stdout in chunks; the result is then empty
  * @param timeoutMs longest wait for the connection, and for the next output
  * @throws ExecError with the command's stderr, or the reason why it could not run
  */
@@ -19,7 +18,6 @@ export async function execInPod(
   kubeconfig: string,
   pod: { namespace: string; name: string; container: string },
   command: readonly string[],
-  onOutput?: (chunk: Buffer) => void,
   timeoutMs = 120_000,
 ): Promise<Buffer> {
   const config = new KubeConfig();
@@ -37,7 +35,7 @@ export async function execInPod(
       pod.name,
       pod.container,
       [...command],
-      sink(onOutput ?? ((chunk) => out.push(chunk))).on('error', reject),
+      sink((chunk) => out.push(chunk)),
       sink((chunk) => err.push(chunk)),
       null,
       false,
@@ -73,12 +71,8 @@ function reasonOf(error: unknown): string {
 function sink(onChunk: (chunk: Buffer) => void): Writable {
   return new Writable({
     write(chunk: Buffer, _, done) {
-      try {
-        onChunk(Buffer.from(chunk));
-        done();
-      } catch (error) {
-        done(error as Error);
-      }
+      onChunk(Buffer.from(chunk));
+      done();
     },
   });
 }

@@ -1,11 +1,13 @@
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
+import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { pageName } from '../model-files/page/page.ts';
 import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../model-files/write-model.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
+import { StorageError } from '../storage/storage-error.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {
@@ -19,6 +21,36 @@ export function stepOf(file: string): number | 'best' | undefined {
  */
 export async function loadModel(file: string): Promise<CheckpointModel> {
   return await readModel(file, defaultStorage);
+}
+
+/** Files on another machine, for which each call has a high latency. */
+interface RemoteFiles {
+  /** Undefined if the file is absent. */
+  sizeOf: (file: string) => Promise<number | undefined>;
+  read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
+}
+
+/** Like {@link loadModel}. A small file is fetched once, and of a large one only the ranges that are used. */
+export async function loadRemoteModel(file: string, remote: RemoteFiles): Promise<CheckpointModel> {
+  const small = new Map<string, Uint8Array>();
+  const fail = (cause: Error): never => {
+    throw new StorageError('failed', cause.message, cause);
+  };
+  return await readModel(file, {
+    async stat(path) {
+      const bytes = small.get(path)?.length ?? (await remote.sizeOf(path).catch(fail));
+      if (bytes === undefined) return undefined;
+      if (bytes <= smallStateBytes && !small.has(path)) small.set(path, await remote.read(path, 0, bytes).catch(fail));
+      return { kind: 'file', bytes, modifiedMs: 0 };
+    },
+    async read(path, offset, target) {
+      const cached = small.get(path)?.subarray(offset, offset + target.length);
+      const data = cached ?? (await remote.read(path, offset, target.length).catch(fail));
+      target.set(data);
+      return data.length;
+    },
+    write: () => Promise.reject(new Error(`${file} is read-only`)),
+  });
 }
 
 /**

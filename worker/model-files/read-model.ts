@@ -11,7 +11,7 @@ import {
   streamTensor,
 } from '../checkpoint/tensor-file.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import type { Storage } from '../storage/storage.ts';
+import type { FileAccess } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
 import type { TrainedModel } from './layers-format.ts';
 import type { ModelTensor, StreamedTensor } from './source-tensor.ts';
@@ -28,7 +28,7 @@ export interface CheckpointModel {
  * one are read and verified when they are used.
  * @throws StorageError if the file is unusable
  */
-export async function readModel(file: string, storage: Storage): Promise<CheckpointModel> {
+export async function readModel(file: string, storage: FileAccess): Promise<CheckpointModel> {
   const result = await withFile(file, storage, async (opened) => {
     const layout = await readLayout(opened);
     if (!layout.ok) return layout;

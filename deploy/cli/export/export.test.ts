@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import {
   lutimesSync,
   mkdirSync,
@@ -17,10 +18,17 @@ import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '@hayate/operator/kube/core.ts';
 import { digestState } from '@hayate/worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
+import { exportModel } from '@hayate/worker/inspect/model.ts';
 import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
 import { findCheckpoints, latestRunOf } from './find.ts';
-import { readerPod, reconstructWorker, selectCheckpoint } from './from-cluster.ts';
+import {
+  hasEphemeralCheckpoints,
+  loadFromVolume,
+  readerPod,
+  reconstructWorker,
+  selectCheckpoint,
+} from './from-cluster.ts';
 
 describe('hayate export', () => {
   let root: string;
@@ -169,19 +177,54 @@ describe('hayate export', () => {
     assert.notDeepEqual(container?.['command'], ['train']);
   });
 
-  it("mounts the job's PVC if its pods are gone", () => {
+  function jobWith(checkpoint: object, template?: object): TrainingJob {
     const checked = validateTrainingJob({
       apiVersion: 'hayate.dev/v1alpha1',
       kind: 'TrainingJob',
       metadata: { name: 'vgg', namespace: 'vision' },
       spec: {
-        workers: { replicas: 1 },
+        workers: { replicas: 1, ...(template && { template }) },
         training: { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 },
-        checkpoint: { volumeClaimName: 'data' },
+        checkpoint,
       },
     });
     assert.ok(checked.ok);
-    const job = { ...checked.job, metadata: { name: 'vgg', namespace: 'vision', uid: 'u' } } as TrainingJob;
+    return { ...checked.job, metadata: { name: 'vgg', namespace: 'vision', uid: 'u' } } as TrainingJob;
+  }
+
+  it('finds the checkpoints of a finished job on a volume that its pods share', () => {
+    const volumes = [{ name: 'shared', persistentVolumeClaim: { claimName: 'shared' } }];
+    const containers = [{ name: 'worker', volumeMounts: [{ name: 'shared', mountPath: '/shared' }] }];
+    const areLost = (directory: string) => {
+      const job = jobWith({ directory }, { spec: { volumes, containers } });
+      return hasEphemeralCheckpoints(job, reconstructWorker(job));
+    };
+    assert.deepEqual(['/shared/checkpoints', 'checkpoints'].map(areLost), [false, true]);
+  });
+
+  it('transfers only the weights from a volume, and for hayate explain only the header @linux', async () => {
+    const data = Float32Array.from({ length: 4_200_000 }, (_, at) => at);
+    const state = { step: 7, tensors: ['w/m', 'w'].map((name) => ({ name, shape: [data.length], data })) };
+    const model = { topology: {}, weights: [{ name: 'w', layersName: 'w' }] };
+    const chunks = encodeCheckpoint('u', state, (await digestState(state)).tensors, { model });
+    writeFileSync(put('u/1/step-7.safetensors'), Buffer.concat(chunks));
+    let bytes = 0;
+    const run = async ([command, ...args]: readonly string[]) => {
+      const output = execFileSync(command!, args, { maxBuffer: Infinity, stdio: 'pipe' });
+      bytes += output.length;
+      return output;
+    };
+    const loaded = await loadFromVolume(run, jobWith({ directory: root }), undefined);
+    assert.ok(bytes < 4000, `${bytes} bytes`);
+    await exportModel(root, loaded.model, 'safetensors');
+    assert.ok(
+      readFileSync(join(root, 'model.safetensors')).subarray(-data.byteLength).equals(Buffer.from(data.buffer)),
+    );
+    assert.ok(bytes < data.byteLength + 4000, `${bytes} bytes`);
+  });
+
+  it("mounts the job's PVC if its pods are gone", () => {
+    const job = jobWith({ volumeClaimName: 'data' });
     const { spec } = readerPod(job, reconstructWorker(job), 'x1');
     const mount = spec.containers[0]?.volumeMounts?.find(({ mountPath }) => mountPath === '/volume');
     const volume = spec.volumes?.find(({ name }) => name === mount?.name);

@@ -1,5 +1,3 @@
-import { mkdtemp, rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
 import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
@@ -15,7 +13,7 @@ import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
 import { type CheckpointSelector, type FoundCheckpoint, findCheckpoints, latestRunOf, noBest } from './find.ts';
-import { downloadCheckpoint, selectCheckpoint } from './from-cluster.ts';
+import { loadFromVolume, openVolume, selectCheckpoint } from './from-cluster.ts';
 
 /** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -57,12 +55,7 @@ export async function* modelsOf(request: Source, step: CheckpointSelector, termi
   const isOnCluster = context !== undefined || namespace !== undefined;
   const localPath = isNamed && !isOnCluster ? latestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
   if (isNamed && (isOnCluster || localPath === undefined)) {
-    const downloads = await mkdtemp(join(tmpdir(), 'hayate-export-'));
-    try {
-      yield { job: source, ...(await fromCluster({ ...request, downloads }, step, terminal, env)) };
-    } finally {
-      await rm(downloads, { recursive: true });
-    }
+    for await (const found of fromCluster(request, step, terminal, env)) yield { job: source, ...found };
     return;
   }
   const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
@@ -87,8 +80,9 @@ function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | un
   }
 }
 
-async function fromCluster(
-  { source, downloads, ...request }: Source & { downloads: string },
+/** Yields one model, whose weights can be read until the generator continues. */
+async function* fromCluster(
+  { source, ...request }: Source,
   step: CheckpointSelector,
   terminal: Terminal,
   env: NodeJS.ProcessEnv,
@@ -106,9 +100,16 @@ async function fromCluster(
     const stored = await client.get<TrainingJob>(resource, namespace, source);
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
-    if (isS3Url(directory)) return await load(`${directory}/${job.metadata.uid}`, step);
-    const file = await downloadCheckpoint(client, kubeconfig, job, step, downloads);
-    return await loadModel(file);
+    if (isS3Url(directory)) {
+      yield await load(`${directory}/${job.metadata.uid}`, step);
+      return;
+    }
+    const { run, close } = await openVolume(client, kubeconfig, job);
+    try {
+      yield await loadFromVolume(run, job, step);
+    } finally {
+      await close();
+    }
   } catch (error) {
     if (error instanceof ApiError) {
       const also = error.code === 404 ? `no local run has a job ${source}, and on ` : '';

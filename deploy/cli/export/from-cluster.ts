@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { appendFileSync } from 'node:fs';
-import { join, posix } from 'node:path';
+import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
 import { credentialsMount } from '@hayate/crds/credentials.ts';
@@ -10,67 +9,72 @@ import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Container, type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { execInPod } from '@hayate/operator/kube/exec.ts';
-import { withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
+import { checkpointsPersistent, withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
-import { stepOf } from '@hayate/worker/inspect/model.ts';
+import { loadRemoteModel, stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, matchesSelector, noBest } from './find.ts';
 
 const startSeconds = 120;
-const readerLifetimeSeconds = 1800;
+const readerLifetimeSeconds = 24 * 3600;
+/** A large export takes hours, but the reader of a killed CLI must release the volume. It exits after 30 idle minutes. */
+const untilIdle =
+  'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
 /** Fallback image if the job sets none and its pods are gone. Only the operator knows the default worker image. */
 const imageWithShell = 'busybox:stable';
 /** A CPU or memory quota rejects pods without requests and limits. */
 const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { cpu: '1', memory: '256Mi' } };
 
+/** Runs a command in the pod that mounts the checkpoint volume, and returns its output. */
+type Run = (command: readonly string[]) => Promise<Buffer>;
+
 /**
- * Downloads the selected checkpoint of a job. Only worker 0 mounts the checkpoint volume; if it has terminated, a
- * temporary pod mounts the volume instead.
+ * Gives access to the checkpoint volume of a job until `close`. If worker 0 has terminated, a temporary pod mounts it.
  * @param client client for the same cluster as `kubeconfig`
- * @param destination local directory for the checkpoint, its shards and the job's frozen weights
- * @returns the local path of the checkpoint
- * @throws CommandError or ExecError
+ * @throws CommandError or ApiError
  */
-export async function downloadCheckpoint(
+export async function openVolume(
   client: KubeClient,
   kubeconfig: string,
   job: TrainingJob,
-  selector: CheckpointSelector,
-  destination: string,
-): Promise<string> {
+): Promise<{ run: Run; close: () => Promise<void> }> {
   const { namespace, name } = job.metadata;
   const worker = await workerOf(client, job);
   const isRunning = worker.status?.phase === 'Running';
-  if (!isRunning && hasEphemeralVolume(worker)) {
+  if (!isRunning && hasEphemeralCheckpoints(job, worker)) {
     const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/guides/jobs.md)';
     throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
   }
-  const reader = isRunning ? worker : await startReader(client, job, worker);
-  const container = reader.spec.containers[0]?.name ?? defaultWorkerName;
-  const run = (command: readonly string[], onOutput?: (chunk: Buffer) => void) =>
-    execInPod(kubeconfig, { namespace, name: reader.metadata.name, container }, command, onOutput);
-  try {
-    const directory = posix.resolve(volumePath, job.spec.checkpoint.directory, job.metadata.uid);
-    const listed = await run(['find', directory, '-name', '*.safetensors']);
-    const files = listed.toString('utf8').split('\n');
-    const file = selectCheckpoint(files, selector);
-    if (file === undefined) {
-      if (selector === 'best') throw new CommandError('BadInput', `job ${name} has ${noBest}`);
-      const which = selector === undefined ? 'no checkpoint' : `no checkpoint of step ${selector}`;
-      throw new CommandError('BadInput', `job ${name} has ${which} in ${directory}`);
-    }
-    const localPath = (remote: string) => join(destination, posix.basename(remote));
-    const shardPrefix = file.replace(/safetensors$/, 'shard-');
-    const parts = files.filter((other) => other.startsWith(shardPrefix) || /^frozen[.-]/.test(posix.basename(other)));
-    // The exec stream has no backpressure, so only synchronous writes bound its memory.
-    for (const remote of [file, ...parts])
-      await run(['cat', remote], (chunk) => appendFileSync(localPath(remote), chunk));
-    return localPath(file);
-  } finally {
-    if (!isRunning)
-      await client.delete(podResource, namespace, reader.metadata.name, { uid: reader.metadata.uid as string });
+  const { metadata, spec } = isRunning ? worker : await startReader(client, job, worker);
+  const container = spec.containers[0]?.name ?? defaultWorkerName;
+  return {
+    run: (command) => execInPod(kubeconfig, { namespace, name: metadata.name, container }, command),
+    close: async () => {
+      if (!isRunning) await client.delete(podResource, namespace, metadata.name, { uid: metadata.uid as string });
+    },
+  };
+}
+
+/**
+ * Opens the model of the selected checkpoint. Most of a checkpoint is optimizer state, so only the ranges that are used
+ * are transferred, and nothing is stored on this machine.
+ * @throws CommandError, ExecError or StorageError
+ */
+export async function loadFromVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
+  const directory = posix.resolve(volumePath, spec.checkpoint.directory, metadata.uid);
+  const files = (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
+  const file = selectCheckpoint(files, selector);
+  if (file === undefined) {
+    if (selector === 'best') throw new CommandError('BadInput', `job ${metadata.name} has ${noBest}`);
+    const which = selector === undefined ? 'no checkpoint' : `no checkpoint of step ${selector}`;
+    throw new CommandError('BadInput', `job ${metadata.name} has ${which} in ${directory}`);
   }
+  return await loadRemoteModel(file, {
+    sizeOf: async (path) => (files.includes(path) ? Number(await run(['stat', '-c', '%s', path])) : undefined),
+    read: (path, offset, bytes) =>
+      run(['dd', `if=${path}`, 'bs=1M', 'iflag=skip_bytes,count_bytes,fullblock', `skip=${offset}`, `count=${bytes}`]),
+  });
 }
 
 /** Returns the matching file with the highest step, preferring later attempts, or undefined. */
@@ -85,10 +89,12 @@ export function selectCheckpoint(files: readonly string[], selector: CheckpointS
 }
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
-function hasEphemeralVolume({ spec }: Pod): boolean {
-  const mounts = spec.containers[0]?.volumeMounts;
-  const mount = mounts?.find(({ mountPath }) => posix.resolve(mountPath) === volumePath);
-  return spec.volumes?.find(({ name }) => name === mount?.name)?.emptyDir !== undefined;
+export function hasEphemeralCheckpoints({ spec }: TrainingJob, worker: Pod): boolean {
+  // The pods of a local cluster mount nothing.
+  const hasVolume = worker.spec.containers[0]?.volumeMounts?.some(
+    ({ mountPath }) => posix.resolve(mountPath) === volumePath,
+  );
+  return hasVolume === true && !checkpointsPersistent(worker, spec.checkpoint).status;
 }
 
 async function workerOf(client: KubeClient, job: TrainingJob): Promise<Pod> {
@@ -107,7 +113,7 @@ export function reconstructWorker({ metadata: { name, namespace, uid }, spec }: 
   return withCheckpointVolume(asWorker, 0, spec.checkpoint);
 }
 
-/** An idle pod with the image and volumes of `worker`. It exits after 30 minutes and is owned by the job. */
+/** An idle pod with the image and volumes of `worker`. It is owned by the job. */
 export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
   const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
@@ -130,7 +136,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
           volumeMounts: volumeMounts?.filter(isNeeded),
           securityContext,
           resources: readerResources,
-          command: ['sleep', String(readerLifetimeSeconds)],
+          command: ['sh', '-c', untilIdle],
         },
       ],
       volumes: volumes?.filter(isNeeded),
