@@ -180,6 +180,9 @@ export const weightMismatchPrefix = 'WARNING: ';
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
 const initialWeights = z.array(z.string()).optional();
 
+/** For each text dataset, the rows kept, cut and dropped, and the share of padding. */
+const data = z.array(z.string()).optional();
+
 /** The rank that the others wait for. `delaySeconds` is the time that it added to each step when it was detected. */
 const straggler = z.object({ rank: z.int32(), cause: z.enum(['data', 'compute']), delaySeconds: z.number() });
 export type Straggler = z.output<typeof straggler>;
@@ -221,8 +224,7 @@ export const workerReport = z.object({
   /** Elapsed time of the first step after compilation, while it runs. */
   firstStepSeconds: z.number().optional(),
   initialWeights,
-  /** For each text dataset, the rows kept, cut and dropped, and the share of padding. */
-  data: z.array(z.string()).optional(),
+  data,
   loss: z.number().optional(),
   ...validations,
   samplesPerSecond: z.number().optional(),
@@ -288,6 +290,7 @@ export const finalReport = z.object({
   worldSize: z.int(),
   steps: z.int(),
   initialWeights,
+  data,
   loss: z.number().optional(),
   ...validations,
   weightsDigest: z.string(),

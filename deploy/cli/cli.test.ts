@@ -354,6 +354,14 @@ describe('hayate @integration', () => {
     assert.deepEqual(leftovers(), []);
   });
 
+  it('names the checkpoint of Ctrl-C even if it has not seen a step yet', async () => {
+    const { child, ended, out } = begin(['run', manifest('unseen', 'unseen')]);
+    await outputHas(out, child, 'training on 2 workers');
+    child.kill('SIGINT');
+    await ended;
+    assert.match(out(), /saved a checkpoint at step 7.*\n.*resumeFrom=unseen/);
+  });
+
   it('leaves no orphaned workers when it is killed', async () => {
     const { child, ended, out } = begin(['run', manifest('hang', 'hang')]);
     await outputHas(out, child, 'training on 2 workers');

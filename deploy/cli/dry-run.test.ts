@@ -19,7 +19,10 @@ describe('dryRunJob @integration', () => {
     const options = { checksInputs: true };
     const result = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
     assert.ok(!result.ok);
-    assert.match(result.problem, /ENOENT.*write new URL\('package\.json', import\.meta\.url\) \(at .*train\.mjs:2/);
+    assert.match(
+      result.problem,
+      /ENOENT.*write new URL\('package\.json', import\.meta\.url\), or \.\/package\.json .* \(at .*train\.mjs:2/,
+    );
     assert.equal(process.cwd(), before);
     rmSync(directory, { recursive: true });
   });

@@ -17,7 +17,7 @@ import { jsonOutput, type Output, type Terminal, textOutput } from './output.ts'
 import { withOverride } from './overrides.ts';
 import { directReports } from './progress/direct-reports.ts';
 import { type FollowedJob, followJobs } from './progress/follow.ts';
-import { lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
+import { isFinished, lastRootCause, unrecoverableFailure } from './progress/job-state.ts';
 import { exitStatus, type JobResult, nextSteps, resultOf } from './progress/report.ts';
 import { createRunDirectory, fileLog } from './run-directory.ts';
 import { readLogTail, readReports, readSavedStep } from './run-results.ts';
@@ -61,7 +61,7 @@ export async function train(
   const run = createRunDirectory(request.directory, request.kind, terminal.now(), terminal.pid);
   let cluster: Cluster | undefined;
   const results: JobResult[] = [];
-  let training: FollowedJob[] = [];
+  let running: FollowedJob[] = [];
   for (const { name, object } of request.jobs) {
     for (const message of ignoredFieldsWarning(object.spec.workers.template, existsSync))
       output.notice(`${name}: ${message}`);
@@ -71,7 +71,7 @@ export async function train(
     cluster = await startCluster({ directory: run.path, ...offered, log, signal });
     output.cluster(cluster);
     const followed = await trainOn(cluster, request, output, terminal, signal, results);
-    training = followed.filter(({ state }) => state.phase === 'Running' && (state.report?.step ?? 0) > 0);
+    running = followed.filter(({ state }) => !isFinished(state.phase));
     if (request.keep && !signal.aborted) {
       output.notice(`the cluster stays up until Ctrl-C: export KUBECONFIG=${cluster.kubeconfigPath}`);
       if (!signal.aborted) await once(signal, 'abort');
@@ -80,11 +80,12 @@ export async function train(
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     const interrupted = signal.aborted && !request.keep;
-    const isSaving = interrupted && request.kind === 'run' && training.length > 0;
+    const stopped = interrupted && request.kind === 'run' ? running : [];
+    const isSaving = stopped.some(hasTrained);
     if (isSaving) output.notice('saving a checkpoint and stopping the workers; Ctrl-C again stops them at once …');
     else if (interrupted) output.notice('stopping the workers …');
-    await cluster?.close(isSaving ? savingMs(training) : interrupted ? graceMs.interrupted : graceMs.finished);
-    if (isSaving) for (const line of resumeLines(request, run.path, training)) output.notice(line);
+    await cluster?.close(isSaving ? savingMs(stopped) : interrupted ? graceMs.interrupted : graceMs.finished);
+    for (const line of resumeLines(request, run.path, stopped)) output.notice(line);
     run.release();
     const shown = displayPath(run.path, terminal.cwd);
     const last = interrupted
@@ -104,6 +105,8 @@ function withTimeToSave(job: TrainingJob): TrainingJob {
   return withOverride(job, { path, value: savingSeconds }) as TrainingJob;
 }
 
+const hasTrained = ({ state }: FollowedJob) => state.phase === 'Running' && (state.report?.step ?? 0) > 0;
+
 const gracePeriodSecondsOf = ({ spec }: TrainingJob) => spec.workers.template?.spec?.['terminationGracePeriodSeconds'];
 
 const savingMs = (training: readonly FollowedJob[]) =>
@@ -111,9 +114,11 @@ const savingMs = (training: readonly FollowedJob[]) =>
 
 /** What each interrupted job has saved, and how to go on from there. */
 function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: readonly FollowedJob[]): string[] {
-  return training.flatMap(({ job: { metadata } }) => {
+  return training.flatMap((followed) => {
+    const { metadata } = followed.job;
+    // Progress is polled, so a job may have saved steps that were never seen.
     const step = readSavedStep(run, metadata.uid);
-    if (step === undefined) return [`${metadata.name}: stopped without a checkpoint`];
+    if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
     const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
     // --set would apply to every job.

@@ -1,4 +1,4 @@
-import { isAbsolute } from 'node:path';
+import { isAbsolute, normalize } from 'node:path';
 import { inspect } from 'node:util';
 import { isNativeError } from 'node:util/types';
 
@@ -61,7 +61,8 @@ export function adviceOnPath(error: unknown): string {
   if (!isNativeError(error)) return '';
   const { code, path }: NodeJS.ErrnoException = error;
   if (code !== 'ENOENT' || path === undefined || isAbsolute(path)) return '';
-  return `; relative paths are resolved against the worker's working directory: write new URL('${path}', import.meta.url)`;
+  const advice = `write new URL('${path}', import.meta.url), or ./${normalize(path)} for a built-in program`;
+  return `; relative paths are resolved against the worker's working directory: ${advice}`;
 }
 
 const maxCharacters = { error: 4000, value: 200 };

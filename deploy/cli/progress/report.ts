@@ -50,6 +50,8 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     headline(result, first),
     '',
     row('training', trainingText(state, first)),
+    // A short job may finish before its progress is read.
+    ...(state.data ? [] : (first.data ?? [])).map((message, at) => row(at === 0 ? 'datasets' : '', message)),
     ...dataRows(ranks),
     ...startRows(state, first),
     ...validationRows(state, first),
@@ -178,9 +180,8 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
       ? 'exactly as planned'
       : `planned ${first.device === 'gpu' ? 'at most ' : ''}${formatBytes(predictedPeakBytes)}`;
   const host = hostMemory(ranks);
-  const saved = formatPercent(1 - measured / stockPeakBytes);
-  const stock =
-    stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}: ${saved} saved` : 'cannot train this model';
+  const saved = measured < stockPeakBytes ? `: ${formatPercent(1 - measured / stockPeakBytes)} saved` : '';
+  const stock = stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}${saved}` : 'cannot train this model';
   return [
     row('memory', `${formatBytes(measured)} peak, ${comparison}`),
     ...deviceRow(ranks, predictedPeakBytes),
@@ -269,6 +270,7 @@ export function finishedEvent(result: JobResult): object {
     seconds,
     steps: first?.steps ?? state.report?.step ?? 0,
     initialWeights: first?.initialWeights ?? null,
+    data: first?.data ?? null,
     loss: first?.loss ?? null,
     accuracy: (first && accuracyOf(first)) ?? null,
     validation: first?.validation ?? null,

@@ -244,6 +244,18 @@ describe('reportLines', () => {
     ]);
   });
 
+  it('shows the data of a job that finished before its progress was read', () => {
+    const data = ['training data: 9 kept', 'validation data: 1 kept'];
+    const ranks = [rank(0, { data })];
+    assert.match(reportLines(result({ ranks })).join('\n'), /datasets +training data: 9 kept\n +validation data/);
+    assert.doesNotMatch(reportLines(result({ ranks, state: { ...succeeded, data } })).join('\n'), /kept/);
+  });
+
+  it('claims no saving if stock TensorFlow.js would need less memory', () => {
+    const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, stockPeakBytes: 1024 };
+    assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /would need 1\.00 KiB\n/);
+  });
+
   it('flags diverged weights, missing reports and unplanned memory', () => {
     const differ = reportLines(result({ ranks: [rank(0), rank(1, { weightsDigest: 'ffff' })] })).join('\n');
     assert.match(differ, /weights {5}DIFFER between ranks: rank 0 13703473a104, rank 1 ffff/);
@@ -340,6 +352,7 @@ describe('finishedEvent', () => {
       seconds: 44.3,
       steps: 400,
       initialWeights: null,
+      data: null,
       loss: 0.0719,
       accuracy: 0.9787,
       validation: { step: 400, metrics: { loss: 0.0812, accuracy: 0.9787 } },

@@ -1,7 +1,7 @@
 /**
  * A fake worker that follows the worker protocol without training. The `SCRIPT` environment variable selects its
- * behavior: `steps` (default) runs 20 ms steps, `fail-once` fails rank 1 in attempt 1, and `hang` never exits and
- * ignores SIGTERM.
+ * behavior: `steps` (default) runs 20 ms steps, `fail-once` fails rank 1 in attempt 1, `hang` never exits and
+ * ignores SIGTERM, and `unseen` reports no progress, but saves step 7 on SIGTERM.
  */
 export const scriptedWorker = `
 const fs = require('node:fs');
@@ -18,9 +18,11 @@ require('node:http').createServer((request, response) => {
   response.setHeader('content-type', 'application/json');
   response.end(JSON.stringify(report()));
 }).listen(JSON.parse(process.env.HAYATE_HOST_PORTS)[9464], process.env.HAYATE_POD_IP);
+if (how === 'unseen') process.on('SIGTERM', () => fs.writeFileSync(process.env.HAYATE_TERMINATION_LOG, JSON.stringify({
+  class: 'interrupted', reason: 'Interrupted', rank, message: '', report: { ...report(), checkpoint: { step: 7, time: '' } } })));
 if (how === 'hang') process.on('SIGTERM', () => {}); else process.on('SIGTERM', () => process.exit(143));
 const timer = setInterval(() => {
-  if (how === 'hang') return;
+  if (how === 'hang' || how === 'unseen') return;
   step++;
   if (how === 'fail-once' && job.attempt === 1 && rank === 1 && step === 3) {
     console.error('about to fail');

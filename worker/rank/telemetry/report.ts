@@ -262,6 +262,7 @@ export function finalReport(
     rank: run.rank,
     worldSize: run.worldSize,
     steps: run.step,
+    ...(run.built?.data && { data: run.built.data }),
     ...(run.initialWeights && { initialWeights: [...run.initialWeights] }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
