@@ -10,11 +10,13 @@ export interface CountPlan {
   graph: Graph;
   schedule: Schedule;
   terms: number;
+  /** Whether the loss is one counted term and nothing else. */
+  isSingleMean: boolean;
   /** All-reduces the counts. It follows the gradient buckets. Undefined for a single rank. */
   bucket: Bucket | undefined;
 }
 
-export function planCounts(graph: Graph, gradients: readonly Bucket[]): CountPlan {
+export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleMean: boolean): CountPlan {
   const { steady } = planStep({
     graph,
     nodeBytes: outputBytes(graph),
@@ -27,7 +29,7 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[]): CountPla
     gradients.length === 0
       ? undefined
       : { id: gradients.length, layer: 1, elements: terms, parts: [], holdsCounts: true };
-  return { graph, schedule: steady, terms, bucket };
+  return { graph, schedule: steady, terms, isSingleMean, bucket };
 }
 
 /** All-reduces the number of ranks that have seen a non-finite value. See step/step-skipper.ts. */

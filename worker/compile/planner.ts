@@ -236,10 +236,10 @@ export class Planner {
 
   #size({ step, evaluation: ordered }: Ordered, bytesOf: PlanTarget['bytesOf'], request = this.#request) {
     const { ranks = { worldSize: 1, order: 'Priority' }, maxSkippedSteps } = request;
-    const [{ buckets }, { countGraph }] = [step, this.traces.training];
+    const [{ buckets }, { countGraph, isSingleMean }] = [step, this.traces.training];
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
-    const counts = countGraph && planCounts(countGraph, buckets);
+    const counts = countGraph && planCounts(countGraph, buckets, isSingleMean);
     const skipVote = maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined;
     const device = this.#target.compiler?.settings.device ?? 'cpu';
     const { urgent, bulk } = receiveBuffers(allBuckets({ buckets, counts, skipVote }), ranks.worldSize, ranks.order);

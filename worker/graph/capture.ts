@@ -44,6 +44,8 @@ export interface CapturedTraining {
   objective: Objective;
   /** Computes the counts for the `lossScale` feeds from a batch. Undefined if there are no such feeds. */
   countGraph: Graph | undefined;
+  /** Whether the loss is one mean, without further terms or regularizers. */
+  isSingleMean: boolean;
   /** Human-readable notes on layers that fell back to a slower implementation. */
   notes: string[];
 }
@@ -60,9 +62,11 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
       const { predictions, masks, objective } = predict(session, request, feeds, true);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
-      const normalized = normalizeLoss(recording, lossTerms(objective, fed, { scores, masks }, fusedLoss), feeds.list);
+      const terms = lossTerms(objective, fed, { scores, masks }, fusedLoss);
+      const normalized = normalizeLoss(recording, terms, feeds.list);
       rejectUntrackedWeights(recording);
-      return { ...normalized, objective, loss: regularized(model, normalized.loss) };
+      const loss = regularized(model, normalized.loss);
+      return { ...normalized, objective, loss, isSingleMean: terms.length === 1 && loss === normalized.loss };
     });
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
@@ -76,7 +80,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
     if (!variables.some(({ kind }) => kind === 'trained')) {
       throw new GraphError('noGradient', 'the loss depends on no trainable weight of the model');
     }
-    const { objective, scales, counts } = run.result;
+    const { objective, scales, counts, isSingleMean } = run.result;
     const graph = finish(recording, { variables, feeds: [...feeds.list, ...scales], loss, outputs: [] });
     const countGraph =
       counts && finish(recording, { variables: [], feeds: feeds.list, outputs: [recording.valueOf(counts)] });
@@ -84,7 +88,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
-    return { graph, initial, described: session.describe(variables), objective, countGraph, notes };
+    return { graph, initial, described: session.describe(variables), objective, countGraph, isSingleMean, notes };
   });
 }
 

@@ -10,9 +10,16 @@ import { openLedger, type Weights } from './weights.ts';
 
 type Feeds = readonly HostData[];
 
+export interface ScaledBatch {
+  /** The batch, followed by one scale per term. */
+  feeds: Feeds;
+  /** The step's loss divided by the mean loss of its batch. Undefined if the loss has several terms. */
+  lossWeight?: number | undefined;
+}
+
 /** The batches of one optimizer update on this rank, and the total count of each loss term in them. */
 interface Window {
-  batches: Feeds[];
+  batches: { feeds: Feeds; firstCount: number }[];
   counts: Float32Array;
 }
 
@@ -29,7 +36,7 @@ export class LossScales {
   /** The one-based step of the last batch that was loaded. */
   #loadedStep: number;
   /** The remaining batches of the current window, with their scales. */
-  #ready: Feeds[] = [];
+  #ready: ScaledBatch[] = [];
   #ahead: Window | undefined;
 
   constructor(
@@ -45,8 +52,7 @@ export class LossScales {
     this.#loadedStep = request.state.step;
   }
 
-  /** The feeds of the next step: its batch, followed by one scale per term. */
-  async next(): Promise<Feeds> {
+  async next(): Promise<ScaledBatch> {
     if (this.#ready.length === 0) {
       const window = this.#ahead ?? (await this.#submitWindow());
       // The optimizer averages gradients over these micro-batches, which the scale cancels.
@@ -54,10 +60,13 @@ export class LossScales {
       const scales = Array.from(this.#globalCounts(window), (count) =>
         Float32Array.of(count === 0 ? 0 : microBatches / count),
       );
-      this.#ready = window.batches.map((feeds) => [...feeds, ...scales]);
+      this.#ready = window.batches.map(({ feeds, firstCount }) => ({
+        feeds: [...feeds, ...scales],
+        lossWeight: this.#plan.isSingleMean ? firstCount * scales[0]![0]! : undefined,
+      }));
       this.#ahead = await this.#submitWindow();
     }
-    return this.#ready.shift() as Feeds;
+    return this.#ready.shift()!;
   }
 
   /** Completes the last all-reduce. All ranks stop after the same step, so all have submitted it. */
@@ -69,13 +78,13 @@ export class LossScales {
   async #submitWindow(): Promise<Window> {
     const { reducer } = this.#request;
     const lastStep = this.#trainer.weights.schedule.windowEnd(this.#loadedStep);
-    const batches: Feeds[] = [];
+    const batches: Window['batches'] = [];
     let counts = new Float32Array(this.#plan.terms);
     while (this.#loadedStep < lastStep) {
       const feeds = (await this.#load()).map((feed) => feed.slice()); // the loader reuses its buffers
       this.#loadedStep += 1;
-      batches.push(feeds);
       const batchCounts = this.#count(feeds);
+      batches.push({ feeds, firstCount: batchCounts[0]! });
       counts = counts.map((count, term) => count + (batchCounts[term] as number));
     }
     if (this.#plan.bucket !== undefined) reducer.submitCounts(this.#plan.bucket.id, counts);

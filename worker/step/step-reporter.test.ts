@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { buildTraining } from '../compile/build.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
+import { singleRankReducer } from './loopback.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 /** The loss is w·x, so the gradient is x: (3, 4) times the number of the step. */
@@ -31,4 +32,26 @@ describe('the reported gradient norm @native', () => {
       }
     });
   }
+});
+
+describe("a rank's own loss", () => {
+  it('is the mean over its tokens, however many the other ranks have', async () => {
+    const program: TrainingProgram = {
+      model: (tf) =>
+        tf.sequential({ layers: [tf.layers.dense({ inputShape: [2, 1], units: 3, kernelInitializer: 'zeros' })] }),
+      loss: 'sparseSoftmaxCrossEntropy',
+      optimizer: () => ({ kind: 'sgd', learningRate: 1e-9, gradientAccumulationSteps: 2 }),
+      data: () => [1, -100, 2, 2].map((label) => ({ x: Float32Array.of(0, 0), y: Int32Array.of(0, label) })),
+    };
+    const engine = await openTestEngine('wasm');
+    const training = await buildTraining({ program, parameters: {}, batchSize: 1, seed: 7, recycling: true, engine });
+    // Of the 10 tokens of each update, this rank has 3 and then 4.
+    const reducer = Object.assign(singleRankReducer(training), { awaitCounts: () => Float32Array.of(10) });
+    const steps = postedOf(await trainSingleRank(training, { steps: 4, worldSize: 2, reducer }), 'step');
+    const relative = (loss = Number.NaN) => Number((loss / Math.log(3)).toFixed(5));
+    assert.deepEqual(
+      steps.map(({ loss, ownLoss }) => [relative(loss), relative(ownLoss)]),
+      [0.8, 0.6, 0.6, 0.8].map((share) => [share, 1]),
+    );
+  });
 });

@@ -19,6 +19,8 @@ export interface InFlightStep {
   dataSeconds: number;
   exposedSeconds: number;
   loss: Reading | undefined;
+  /** See {@link ScaledBatch.lossWeight}. */
+  lossWeight?: number | undefined;
   /** Read after the loss, and as asynchronously. */
   squaredNorm: Reading | undefined;
   reuse: Reuse | undefined;
@@ -38,8 +40,9 @@ export interface StepReporterOptions {
 export class StepReporter {
   readonly #options: StepReporterOptions;
   #loss: number | undefined;
-  /** The losses of the current accumulation window. */
-  #window: number[] = [];
+  #ownLoss: number | undefined;
+  /** Sums over the current accumulation window. */
+  #window = { loss: 0, weight: 0, steps: 0 };
   #isFirstWindow = true;
   #lastMs = -Infinity;
 
@@ -56,10 +59,8 @@ export class StepReporter {
    * @param hasPendingUpdate whether gradient buckets are in flight
    * @throws NonFiniteError or AllReduceError
    */
-  end(
-    { step, accumulates, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm, reuse }: InFlightStep,
-    hasPendingUpdate: boolean,
-  ): void {
+  end(inFlight: InFlightStep, hasPendingUpdate: boolean): void {
+    const { step, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm, reuse } = inFlight;
     const { training, reducer, weights, deviations, clock, post } = this.#options;
     const { engine } = training.request;
     if (reading !== undefined) engine.transfers?.wait(reading.transfer);
@@ -72,7 +73,7 @@ export class StepReporter {
       weights.diagnose(step - 2);
       throw new NonFiniteError(step - 1, 'the loss');
     }
-    this.#record(loss, accumulates);
+    this.#record(loss, inFlight);
     const measuredPeakBytes = engine.peakBytes();
     const device = engine.deviceMemory();
     const warning = deviations.warning({ peakBytes: measuredPeakBytes, device, reuse });
@@ -82,6 +83,7 @@ export class StepReporter {
       kind: 'step',
       step,
       loss: this.#loss,
+      ownLoss: this.#ownLoss,
       learningRate: weights.schedule.learningRateOf(step - 1),
       seconds: (this.#lastMs - sinceMs) / 1000,
       dataSeconds,
@@ -95,12 +97,19 @@ export class StepReporter {
     });
   }
 
-  #record(loss: number, accumulates: boolean): void {
-    if (Number.isFinite(loss)) this.#window.push(loss);
-    if (this.#window.length > 0 && (!accumulates || this.#isFirstWindow))
-      this.#loss = this.#window.reduce((sum, each) => sum + each) / this.#window.length;
+  #record(loss: number, { accumulates, lossWeight = 1 }: InFlightStep): void {
+    const sums = this.#window;
+    if (Number.isFinite(loss)) {
+      sums.loss += loss;
+      sums.weight += lossWeight;
+      sums.steps++;
+    }
+    if (sums.steps > 0 && (!accumulates || this.#isFirstWindow)) {
+      this.#loss = sums.loss / sums.steps;
+      if (sums.weight > 0) this.#ownLoss = sums.loss / sums.weight;
+    }
     if (accumulates) return;
-    this.#window = [];
+    this.#window = { loss: 0, weight: 0, steps: 0 };
     this.#isFirstWindow = false;
   }
 

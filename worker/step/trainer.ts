@@ -10,7 +10,7 @@ import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts
 import { Constraints } from './constraints.ts';
 import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
-import { LossScales } from './loss-scales.ts';
+import { LossScales, type ScaledBatch } from './loss-scales.ts';
 import type { Finished, RunRequest } from './messages.ts';
 import { StepReader } from './readers.ts';
 import type { Reading, StepContext } from './step-context.ts';
@@ -160,10 +160,10 @@ export class Trainer {
     const { clock, post } = this.#request;
     const startedMs = clock();
     this.#dataMs = 0;
-    const feeds = await (this.#lossScales?.next() ?? this.#load());
+    const batch: ScaledBatch = (await this.#lossScales?.next()) ?? { feeds: await this.#load() };
     const warning = this.#dataStalls.ready(startedMs, startedMs + this.#dataMs);
     if (warning !== undefined) post({ kind: 'warning', message: warning });
-    return { feeds, startedMs, dataSeconds: this.#dataMs / 1000 };
+    return { ...batch, startedMs, dataSeconds: this.#dataMs / 1000 };
   }
 
   async #load(): Promise<PreparedBatch['feeds']> {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { transforms } from '../../data/image/transforms.ts';
@@ -152,6 +152,16 @@ describe('fromConfig', () => {
         ['self_attn/v_lora_a', 'self_attn/v_lora_b', 'mlp.up_proj/lora_a', 'mlp.up_proj/lora_b'],
       );
       each.dispose();
+    }
+  });
+
+  it('says to merge a LoRA adapter that is given as the model', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'hayate-adapter-'));
+    try {
+      writeFileSync(join(folder, 'adapter_config.json'), '{}');
+      await assert.rejects(fromPretrained(folder), /is a LoRA adapter.*hayate export --merge/);
+    } finally {
+      rmSync(folder, { recursive: true });
     }
   });
 });

@@ -64,6 +64,8 @@ export async function fromPretrained(model: string | URL, options: PretrainedOpt
 async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
   const repository = await openRepository(name, options.revision, process.env);
   const { source, weightsBytes, unavailable } = repository;
+  if (repository.names.includes('adapter_config.json') && !repository.names.includes('config.json'))
+    throw modelError(name, 'it is a LoRA adapter; merge it into its base model, as hayate export --merge does');
   const names = ['config.json', ...copiedFiles].filter((file) => repository.names.includes(file));
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at] as string, path]));
   const throwMissing = (file: string): never => {

@@ -95,7 +95,7 @@ export function beginRun(config: WorkerConfig, engine: EngineName, settings: Eng
 }
 
 export function withStep(run: Run, done: StepDone): Run {
-  const { step, loss, seconds, dataSeconds, exposedSeconds, measuredPeakBytes, deviceMemory, reuse } = done;
+  const { step, ownLoss: loss, seconds, dataSeconds, exposedSeconds, measuredPeakBytes, deviceMemory, reuse } = done;
   const point = { step, seconds, waitedSeconds: exposedSeconds };
   return {
     ...run,

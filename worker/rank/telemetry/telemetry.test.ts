@@ -73,7 +73,8 @@ const built: BuildSummary = {
 const step = (n: number, seconds: number) => ({
   kind: 'step' as const,
   step: n,
-  loss: 9,
+  loss: 4,
+  ownLoss: 9,
   learningRate: 0.25,
   seconds,
   dataSeconds: seconds / 8,

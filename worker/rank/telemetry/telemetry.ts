@@ -266,7 +266,7 @@ export class Telemetry {
     const { built } = this.#run;
     if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
     this.#board?.stepped(step);
-    const { loss, learningRate, gradientNorm, seconds } = step;
+    const { ownLoss: loss, learningRate, gradientNorm, seconds } = step;
     this.#callBack('step', step.step, {
       ...(loss !== undefined && { loss }),
       ...(gradientNorm !== undefined && { gradientNorm }),

@@ -14,6 +14,7 @@ const stepDone = (step: number): StepDone => ({
   kind: 'step',
   step,
   loss: 0,
+  ownLoss: 0,
   learningRate: 0.1,
   seconds: 0.5,
   dataSeconds: 0,

@@ -94,7 +94,7 @@ export class HubClient {
       abort.abort();
     }
     const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
-    throw this.#denied(`${problem}; check the name`);
+    throw this.#denied(`${problem}; check the name (a folder's path starts with / or ./)`);
   }
 
   #denied(problem: string): ProgramError {

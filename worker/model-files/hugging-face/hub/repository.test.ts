@@ -62,7 +62,7 @@ describe('a model on the Hugging Face Hub', function () {
   });
 
   it('refuses an unknown or malformed name or revision', async () => {
-    await assert.rejects(open({}, 'v2'), /test\/llama has no revision v2/);
+    await assert.rejects(open({}, 'v2'), /test\/llama has no revision v2.*a folder's path starts with/);
     await assert.rejects(open({}, '../../x'), /is not a branch, tag or commit/);
     await assert.rejects(openRepository('./model', undefined, env), /absolute path of a folder/);
   });
