@@ -92,6 +92,26 @@ describe('planJob', () => {
     assert.deepEqual(configs[1]?.job, { uid: 'job-1', namespace: 'n', name: 'vgg', attempt: 1 });
   });
 
+  it('lets rank 0 finish its export after an autoscaler has removed the nodes of the other workers', () => {
+    for (const [exitCode, phase] of [
+      [0, 'Succeeded'],
+      [137, 'Restarting'],
+    ] as const) {
+      const cluster = runningCluster({ workers: { replicas: 3 } });
+      cluster.terminate('vgg-w1-a1', 0);
+      cluster.reconcile();
+      for (const name of ['vgg-w1-a1', 'vgg-w2-a1']) {
+        cluster.remove(name);
+        cluster.reconcile();
+        assert.deepEqual([cluster.status.phase, cluster.status.failures], ['Running', undefined]);
+      }
+      assert.deepEqual([cluster.podNames, cluster.status.workers?.succeeded], [['vgg-w0-a1'], 2]);
+      cluster.terminate('vgg-w0-a1', exitCode);
+      cluster.reconcile();
+      assert.deepEqual([cluster.status.phase, cluster.podNames.length], [phase, exitCode === 0 ? 1 : 3]);
+    }
+  });
+
   it('is Running when all are ready, and Succeeded only when all have finished', () => {
     const cluster = new SimulatedCluster();
     cluster.reconcile();

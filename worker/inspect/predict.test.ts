@@ -20,11 +20,12 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     fields: object,
     options: DryRunOptions,
     variables = {},
+    precision = 'Float32',
   ) {
     cpSync(fixture(model), folder, { recursive: true });
     cpSync(fixture('llama3/tokenizer.json'), join(folder, 'tokenizer.json'));
     const parameters = { model: folder, data: join(folder, 'absent.jsonl'), ...more };
-    const training = { program: { builtin }, parameters, globalBatchSize: 2, steps: 1 };
+    const training = { program: { builtin }, parameters, globalBatchSize: 2, steps: 1, precision };
     const spec = trainingJobSpec.parse({ workers: { replicas: 2 }, training, ...fields });
     const job = { name: 'job', namespace: 'default', spec };
     const env = { ...process.env, HAYATE_ENGINE: undefined, ...variables };
@@ -71,6 +72,21 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       );
     }
     await assert.rejects(validate(qlora, {}, { HAYATE_ENGINE: 'wasm' }), /needs the XLA engine/);
+  });
+
+  it('predicts the all-reduce of whole float32 gradients for a sharded job', async () => {
+    const scaling = { worldSizes: [2], bitsPerSecond: 1e9, latencySeconds: 0, stepSeconds: 1 };
+    const fields = { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' }, memory: { sharding: 'Full' } };
+    const { prediction } = await dryRun(
+      'causal-lm',
+      'qwen3',
+      {},
+      fields,
+      { checksInputs: false, scaling },
+      {},
+      'BFloat16',
+    );
+    assert.equal(prediction.scaling?.gradientBytes, 4 * prediction.parameters);
   });
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {

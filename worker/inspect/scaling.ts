@@ -41,7 +41,8 @@ const localBitsPerSecond = { cpu: 16e9, gpu: 2960e9 };
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   const { options, request, settings, communication, ranksPerHost } = input;
   const computeSeconds = options.stepSeconds ?? (await measureStep(input));
-  const planned = await planTraining({ ...request, singleRank: false, budgetBytes: undefined }, input.target);
+  const unsharded = { ...request, singleRank: false, budgetBytes: undefined, sharding: 'None' as const };
+  const planned = await planTraining(unsharded, input.target);
   const { captured: graph, buckets, optimizer } = planned;
   const constants: LinkConstants = {
     alphaSeconds: options.latencySeconds,

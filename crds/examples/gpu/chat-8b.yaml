@@ -10,7 +10,12 @@ spec:
     processesPerWorker: 8
     resourceName: nvidia.com/gpu
     template:
-      spec: { containers: [{ name: worker, envFrom: [{ secretRef: { name: aws-credentials } }] }] }
+      spec:
+        terminationGracePeriodSeconds: 120 # for a last checkpoint
+        containers:
+          - name: worker
+            resources: { requests: { cpu: 32, memory: 128Gi } }
+            envFrom: [{ secretRef: { name: aws-credentials } }]
   memory: { sharding: Full }
   training:
     program: { builtin: causal-lm }

@@ -6,12 +6,12 @@ import { podName } from '../desired/pod.ts';
 import type { Observed } from '../observe.ts';
 import { indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
-import { isMember } from '../status/status.ts';
+import { isMember, removedAfterTraining } from '../status/status.ts';
 
 /** The workers of the running attempt. */
 export interface Group {
   members: readonly Member[];
-  /** Indices of workers without a pod. */
+  /** Indices of workers that lack a pod and have not finished. */
   missing: readonly number[];
   /** True once all pods have existed at the same time. After that, a missing pod is a lost worker. */
   wasComplete: boolean;
@@ -26,7 +26,7 @@ export function groupOf(observed: Observed, job: Job): Group {
   const members = pods
     .filter((pod) => isMember(pod, status, size))
     .map((pod) => ({ pod, state: withClaimProblem(workerState(pod, nowMs), pod, observed) }));
-  const present = new Set(members.map(({ pod }) => indexOf(pod)));
+  const present = new Set([...members.map(({ pod }) => indexOf(pod)), ...removedAfterTraining(observed, job)]);
   const missing = Array.from({ length: size }, (_, index) => index).filter((index) => !present.has(index));
   const wasComplete = status.workers !== undefined && status.workers.created >= size;
   const mayHaveFinished = members.every(({ state }) => state.kind === 'succeeded');

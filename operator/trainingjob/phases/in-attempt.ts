@@ -53,7 +53,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     const first = rootCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
     if (first.kind === 'known') return endAttempt(observed, job, first.termination);
     delaysMs.push(first.delayMs);
-  } else if (members.length === size && members.every(({ state }) => state.kind === 'succeeded')) {
+  } else if (missing.length === 0 && members.every(({ state }) => state.kind === 'succeeded')) {
     return succeed(observed, job);
   }
 

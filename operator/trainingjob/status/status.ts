@@ -69,12 +69,27 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 /** Worker counts before any pod exists. */
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
+/**
+ * The workers whose pods were removed after the group had finished training, which one successful worker proves. Worker
+ * 0 then exports the model, which takes long enough for an autoscaler to remove the idle nodes of the others.
+ */
+export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
+  const size = job.spec.workers.replicas;
+  if (!isTrue(status, 'Running')) return [];
+  const members = pods.filter((pod) => isMember(pod, status, size));
+  if (members.length === size) return [];
+  if (!status.workers?.succeeded && !members.some((pod) => workerState(pod, nowMs).kind === 'succeeded')) return [];
+  const present = new Set(members.map(indexOf));
+  return Array.from({ length: size - 1 }, (_, at) => at + 1).filter((index) => !present.has(index));
+}
+
 /** Counts the current pods, including survivors, by their state. */
 export function countWorkers(observed: Observed, job: Job): NonNullable<TrainingJobStatus['workers']> {
   const desired = job.spec.workers.replicas;
   const states = observed.pods
     .filter((pod) => isMember(pod, observed.status, Number.MAX_SAFE_INTEGER))
     .map((pod) => workerState(pod, observed.nowMs));
+  states.push(...removedAfterTraining(observed, job).map(() => ({ kind: 'succeeded' }) as const));
   const count = (holds: (state: WorkerState) => boolean) => states.filter(holds).length;
   const ready = count((state) => state.kind === 'running' && state.ready);
   return {

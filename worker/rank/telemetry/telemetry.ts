@@ -162,8 +162,9 @@ export class Telemetry {
   /** Logs every tenth of a transfer. */
   downloading(progress: Transfer): void {
     const { bytes, totalBytes, kind } = progress;
-    const tenths = (done: number) => Math.floor((10 * done) / totalBytes);
-    if (tenths(bytes) > tenths((this.#download?.kind === kind ? this.#download?.bytes : undefined) ?? -1))
+    const tenths = (of: Transfer | undefined) =>
+      of && of.kind === kind ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
+    if (tenths(progress) > tenths(this.#download))
       this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
     this.#download = progress;
   }
