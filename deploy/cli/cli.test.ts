@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { stringify } from 'yaml';
-import { processesMentioning } from './testing/processes.ts';
+import { outputHas, processesMentioning } from './testing/processes.ts';
 import { scriptedWorker } from './testing/scripted-worker.ts';
 
 const hayate = fileURLToPath(new URL('./hayate.js', import.meta.url));
@@ -81,13 +81,6 @@ describe('hayate @integration', () => {
   }
 
   const leftovers = () => processesMentioning(directory);
-
-  async function outputHas(out: () => string, child: ChildProcess, text: string): Promise<void> {
-    while (!out().includes(text)) {
-      assert.equal(child.exitCode, null, out());
-      await once(child.stdout!, 'data');
-    }
-  }
 
   it('exits with status 2 and a suggestion for an unknown command', async () => {
     assert.deepEqual(await run('strat'), {

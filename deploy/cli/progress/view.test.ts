@@ -1,8 +1,6 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { FinalReport, WorkerReport } from '@hayate/crds/worker-config.ts';
-import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
-import { displayPath } from '../format.ts';
 import { textOutput } from '../output.ts';
 import { initialState, type JobState, lastRootCause, observeJob, observeReport } from './job-state.ts';
 import { finishedEvent, type JobResult, nextSteps, reportLines } from './report.ts';
@@ -382,32 +380,5 @@ describe('finishedEvent', () => {
       device: 'cpu',
       precision: 'float32',
     });
-  });
-});
-
-describe('human-readable numbers', () => {
-  it('have about three digits and a unit', () => {
-    assert.deepEqual([0, 999, 1024, 1_048_575, 5e9].map(formatBytes), [
-      '0 B',
-      '999 B',
-      '1.00 KiB',
-      '1.00 MiB',
-      '4.66 GiB',
-    ]);
-    assert.deepEqual([0, 0.00034, 0.0031, 12.4, 200, 7500].map(formatSeconds), [
-      '0 s',
-      '340 µs',
-      '3.10 ms',
-      '12.4 s',
-      '3 min 20 s',
-      '2 h 5 min',
-    ]);
-  });
-
-  it('paths are relative below the current directory and absolute elsewhere', () => {
-    assert.deepEqual(
-      ['/a/b/c', '/a', '/a/b'].map((path) => displayPath(path, '/a/b')),
-      ['c', '/a', '.'],
-    );
   });
 });

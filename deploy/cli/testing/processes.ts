@@ -1,4 +1,6 @@
-import { execFileSync } from 'node:child_process';
+import assert from 'node:assert/strict';
+import { type ChildProcess, execFileSync } from 'node:child_process';
+import { once } from 'node:events';
 import { readdirSync, readFileSync } from 'node:fs';
 
 /** Ids of other processes whose command line or environment contains `text`. */
@@ -23,4 +25,12 @@ function processTable(): string[] {
         return []; // The process has ended or belongs to another user.
       }
     });
+}
+
+/** Waits until a child has printed `text`. Fails if it has exited. */
+export async function outputHas(out: () => string, child: ChildProcess, text: string): Promise<void> {
+  while (!out().includes(text)) {
+    assert.equal(child.exitCode, null, out());
+    await once(child.stdout!, 'data');
+  }
 }
