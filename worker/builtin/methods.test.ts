@@ -68,7 +68,7 @@ describe('fine-tuning methods', function () {
       });
       await withScope(scope, dataset);
       const { message } = [...scope.summaries.values()][0]!;
-      assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected} padding`), message);
+      assert.ok(message.includes(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected} padding`), message);
     });
 
   describe('dpo', () => {
@@ -233,6 +233,41 @@ describe('fine-tuning methods', function () {
         const { training } = await (await open('text-classification', 'bert-classifier', rows, { config })).train();
         assert.deepEqual(training.model.pretrained?.config['id2label'], config.id2label);
       }
+    });
+
+    async function classify(labels: unknown[], more: object = {}) {
+      const scope = createScope();
+      const rows = labels.map((label) => ({ text: 'a', label }));
+      const { numSamples, getItem, classes } = await withScope(
+        scope,
+        (await open('text-classification', 'bert', rows, more)).dataset,
+      );
+      const samples = await Array.fromAsync({ length: numSamples }, (_, index) => getItem(index, Math.random));
+      return { classes, y: samples.map(({ y }) => (y as Int32Array)[0]), ...[...scope.summaries.values()][0]! };
+    }
+
+    it('takes 1.0 for 1, and lists the classes', async () => {
+      const labels = [1, '1.0', ' 1', '0.00', 0];
+      const { classes, y, message } = await classify(labels);
+      assert.deepEqual({ classes, y }, { classes: ['0', '1'], y: [1, 1, 1, 0, 0] });
+      assert.match(message, /; 2 classes: "0" \(2\), "1" \(3\)$/);
+      assert.deepEqual((await classify(labels, { classes: ['bad', 'good'] })).y, y);
+      assert.deepEqual((await classify(labels, { classes: ['1.0', '0.0'] })).y, [0, 0, 0, 1, 1]);
+    });
+
+    it('drops and counts rows with the label -1, unless that may be a class', async () => {
+      for (const more of [{}, { classes: ['entailment', 'neutral', 'contradiction'] }]) {
+        const { classes, y, message, warning } = await classify([-1, 2, 0, '-1.0', 1], more);
+        assert.deepEqual([classes?.length, y], [3, [2, 0, 1]]);
+        assert.match(message, /3 kept, 0 cut, 2 dropped/);
+        assert.match(warning!, /^training data: 2 of 5 rows were dropped, because -1 .*classes$/);
+      }
+      const ambiguous = await classify([-1, 0, 1]);
+      assert.deepEqual(ambiguous.y, [0, 1, 2]);
+      assert.match(ambiguous.warning!, /-1 is trained as a class/);
+      for (const { y, warning } of [await classify([-1, 1]), await classify([-1, 0], { classes: ['-1', '0'] })])
+        assert.deepEqual([y, warning], [[0, 1], undefined]);
+      await assert.rejects(classify([-1, 0, 1], { classes: ['bad', 'fair', 'good'] }), /has '-1', and not/);
     });
 
     it('names a row of another class, and a column without classes', async () => {

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { normalizedLabel } from '../data/text/documents.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
 import { pretrainedLabels } from '../model-files/hugging-face/build-model.ts';
 import { modelError } from '../model-files/hugging-face/config.ts';
@@ -14,6 +15,9 @@ const schema = textParameters.extend({
 });
 type Parameters = z.output<typeof schema>;
 
+/** GLUE, SNLI and IMDB give this label to rows without a class. Other data has the classes -1, 0 and 1. */
+const noLabel = '-1';
+
 const data = textData<Parameters>({
   corpusOptions: async (parameters) => ({
     tokenizer: (await openEncoder(parameters)).tokenizer,
@@ -21,20 +25,30 @@ const data = textData<Parameters>({
     column: parameters.textColumn,
     labels: {
       column: parameters.labelColumn,
-      allowed: parameters.classes && [...parameters.classes, ...indicesOf(parameters.classes)],
+      allowed: parameters.classes && [
+        ...parameters.classes.map(normalizedLabel),
+        ...indicesOf(parameters.classes),
+        noLabel,
+      ],
     },
   }),
   isPacked: () => false,
   async samples(corpus, options, parameters, training) {
     const classes = await classesOf(parameters, training.labels);
+    const names = classes.map(normalizedLabel);
+    const labelled = training.labels.filter((label) => label !== noLabel);
     // The column holds the name of each class, or else its index.
-    const values = training.labels.every((label) => classes.includes(label)) ? classes : indicesOf(classes);
+    const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
+      // If a class has no rows, -1 probably stands for it.
+      if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);
     });
-    return { ...classifiedSamples(corpus, options, classOf), classes };
+    const isDoubtful = parameters.classes === undefined && names.includes(noLabel) && areIndices(labelled);
+    const warning = isDoubtful ? '-1 is trained as a class; set classes, without it if it means no label' : undefined;
+    return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
   },
 });
 
@@ -66,19 +80,22 @@ async function openEncoder(parameters: Parameters) {
 }
 
 const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
+const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
 /**
  * If the data has the classes of the pretrained head, by name or index, they keep their labels and so the head.
- * @param found the distinct labels of the training data
+ * @param labels the distinct labels of the training data
  */
-async function classesOf(parameters: Parameters, found: readonly string[]): Promise<string[]> {
+async function classesOf(parameters: Parameters, labels: readonly string[]): Promise<string[]> {
   if (parameters.classes !== undefined) return parameters.classes;
+  const labelled = labels.filter((label) => label !== noLabel);
+  const found = labelled.length > 2 && areIndices(labelled) ? labelled : labels;
   if (found.length < 2) {
     const problem = `column ${parameters.labelColumn} of ${parameters.data} has only ${textOf(found)}`;
     throw new ProgramError('badBatch', `${problem}; set labelColumn to a column with at least 2 classes`);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
   const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));
-  if (isAll(known) || isAll(indicesOf(known))) return known;
+  if (isAll(known.map(normalizedLabel)) || isAll(indicesOf(known))) return known;
   return found.toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
 }

@@ -9,6 +9,7 @@ export interface MetricsReport {
   /**
    * Of a step: `loss` on the samples of rank 0, `learningRate`, `samplesPerSecond` and, if it is computed,
    * `gradientNorm`. Of a validation: `loss` and the program's metrics, over all ranks. A value may be NaN.
+   * If a loss has several terms or a regularizer, its masked terms also vary with rank 0's share of the tokens.
    */
   metrics: Readonly<Record<string, number>>;
 }

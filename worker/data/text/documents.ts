@@ -118,11 +118,14 @@ export function exampleOf(row: unknown, format: TextFormat, { column, promptColu
   }
 }
 
-/** The class of a row, as the row spells it. Throws if it has none that is allowed. */
+/** pandas writes `1.0` for 1 if a column has an empty cell. */
+export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
+
+/** The normalized class of a row. Throws if it has none that is allowed. */
 export function labelOf(row: unknown, { column, allowed }: NonNullable<RowFormat['labels']>): string {
   const value = (isRecord(row) ? row[column] : undefined) ?? '';
-  if (typeof value === 'object' || value === '') throw new Error(`column ${column} has no class in ${textOf(row)}`);
-  const label = `${value as string | number}`;
+  const label = typeof value === 'object' ? '' : normalizedLabel(`${value as string | number}`);
+  if (label === '') throw new Error(`column ${column} has no class in ${textOf(row)}`);
   if (allowed?.includes(label) === false)
     throw new Error(`column ${column} is ${textOf(value)}, and not ${textOf(allowed)}`);
   return label;

@@ -86,16 +86,34 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
   return { numSamples, getItem: async (index) => sequenceOf(tokensOf(index), options) };
 }
 
+export interface Classes {
+  names: readonly string[];
+  /** An index into `names` for each of `corpus.labels`, or -1 to drop its rows as unlabelled. */
+  classOf: readonly number[];
+  warning?: string | undefined;
+}
+
+const maxListedClasses = 10;
+
 /**
  * Samples of one text and its class, with the inputs of BERT. As in transformers, a text that is cut keeps the special
  * tokens at its end.
- * @param classOf the class of each of `corpus.labels`
  */
-export function classifiedSamples(corpus: Corpus, options: SampleOptions, classOf: readonly number[]): IndexedDataset {
+export function classifiedSamples(corpus: Corpus, options: SampleOptions, classes: Classes): IndexedDataset {
   const { tokenizer, sequenceLength, padId, includes = () => true } = options;
   const { ends } = corpus;
   const lengthOf = (row: number) => ends[row]! - (ends[row - 1] ?? 0) - 1;
-  const rows = Uint32Array.from(ends.keys().filter(includes));
+  const classOf = (row: number) => classes.classOf[readTokens(corpus, ends[row]! - 1, ends[row]!)[0]! - labelBit]!;
+  const sizes = classes.names.map(() => 0);
+  const included = Uint32Array.from(ends.keys().filter(includes));
+  const rows = included.filter((row) => {
+    const index = classOf(row);
+    if (index >= 0) sizes[index]!++;
+    return index >= 0;
+  });
+  const unlabelled = included.length - rows.length;
+  if (rows.length === 0 && unlabelled > 0)
+    throw new ProgramError('badBatch', `all rows of the ${options.name} have the label -1; use rows with a class`);
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
   for (const row of rows) {
     counts[lengthOf(row) > sequenceLength ? 'cut' : 'kept']++;
@@ -103,7 +121,12 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classO
     counts.positions += Math.min(lengthOf(row), sequenceLength);
   }
   const tokensOf = (row: number) => readTokens(corpus, ends[row - 1] ?? 0, ends[row]!);
-  report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1));
+  const listed = classes.names
+    .slice(0, maxListedClasses)
+    .map((name, at) => `${quoted(name.slice(0, 24))} (${formatInteger(sizes[at]!)})`);
+  const note = `${formatInteger(sizes.length)} classes: ${listed.join(', ')}${sizes.length > listed.length ? ', …' : ''}`;
+  const details = { unlabelled, note, warning: classes.warning };
+  report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1), details);
   const suffixLength = Math.max(0, tokenizer.encode('').length - 1);
   const getItem = (index: number) => {
     const tokens = tokensOf(rows[index]!);
@@ -113,7 +136,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classO
     ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
     const mask = new Int32Array(sequenceLength).fill(1, 0, length);
     const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
-    return { x, y: Int32Array.of(classOf[tokens[tokens.length - 1]! - labelBit]!) };
+    return { x, y: Int32Array.of(classes.classOf[tokens[tokens.length - 1]! - labelBit]!) };
   };
   return { numSamples: rows.length, getItem };
 }
@@ -162,27 +185,34 @@ function report(
   counts: RowCounts,
   numSamples: number,
   first: () => Uint32Array,
+  { unlabelled = 0, note, warning }: { unlabelled?: number; note?: string; warning?: string | undefined } = {},
 ) {
   const { name, tokenizer, sequenceLength } = options;
   const { kept, cut, dropped, longest, positions } = counts;
   const count = (number: number, noun: string) => `${formatInteger(number)} ${noun}${number === 1 ? '' : 's'}`;
-  const rows = count(kept + cut + dropped, 'row');
+  const rows = count(kept + cut + dropped + unlabelled, 'row');
   const isTooShort = corpus.format !== 'text' && cut + dropped > 0;
   const advice = `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
   if (numSamples === 0) {
     const reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
     throw new ProgramError('badBatch', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
   }
-  const fates = `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped)} dropped`;
+  const fates = `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped + unlabelled)} dropped`;
   const skipped = corpus.skipped.length > 0 ? `, besides ${count(corpus.skipped.length, 'corrupt row')}` : '';
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const samples = `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`;
-  const losses = Object.entries({ cut, dropped })
-    .filter(([, number]) => number > 0)
-    .map(([fate, number]) => `${formatInteger(number)} of ${rows} ${number === 1 ? 'was' : 'were'} ${fate}`);
+  const loss = ([fate, number]: [string, number]) =>
+    `${formatInteger(number)} of ${rows} ${number === 1 ? 'was' : 'were'} ${fate}`;
+  const losses = Object.entries({ cut, dropped }).filter(([, number]) => number > 0);
+  const warnings = [
+    isTooShort && `${losses.map(loss).join(', and ')}; ${advice}`,
+    unlabelled > 0 &&
+      `${loss(['dropped', unlabelled])}, because -1 means no label; if it is a class, list it in classes`,
+    warning,
+  ].filter(Boolean);
   dataScope().summaries.set(`${name} ${corpus.checksum}`, {
-    message: `${name}: ${rows} (${corpus.format}): ${fates}${skipped}; ${samples}`,
-    warning: isTooShort ? `${name}: ${losses.join(', and ')}; ${advice}` : undefined,
+    message: `${name}: ${rows} (${corpus.format}): ${fates}${skipped}; ${samples}${note ? `; ${note}` : ''}`,
+    warning: warnings.length > 0 ? `${name}: ${warnings.join('; ')}` : undefined,
     sample: marked(first(), tokenizer),
   });
 }
@@ -205,6 +235,8 @@ function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
     if (runs.length === 8 && end < ids.length) runs.push(' …');
     shown = text.length;
   }
-  // JSON leaves the C1 controls, which a terminal may obey.
-  return JSON.stringify(runs.join('')).replaceAll(/\p{Cc}/gu, '\ufffd');
+  return quoted(runs.join(''));
 }
+
+/** JSON leaves the C1 controls, which a terminal may obey. */
+const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');
