@@ -9,6 +9,9 @@ export const volumeName = 'worker-volume';
 
 export const defaultStorageTimeoutSeconds = 120;
 
+export const sharedStorageAdvice =
+  'set checkpoint.directory to an s3:// URL, or to an absolute path on a ReadWriteMany volume of workers.template';
+
 export const isS3Url = (location: string): boolean => location.startsWith('s3://');
 
 /** These patterns mean the same in RE2 and JavaScript. One slash counts as a URL, since `s3:/bucket` is a typo. */

@@ -250,6 +250,10 @@ export const progress = z.object({
     ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
+  export: z
+    .object({ bytes: z.int(), totalBytes: z.int() })
+    .optional()
+    .describe('Progress of rank 0 while it exports a large model, after the last step.'),
   time,
 });
 

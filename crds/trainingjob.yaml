@@ -1142,6 +1142,19 @@ spec:
                     weightsDigest:
                       type: string
                       maxLength: 128
+                    export:
+                      type: object
+                      description: Progress of rank 0 while it exports a large model, after the last step.
+                      required:
+                        - bytes
+                        - totalBytes
+                      properties:
+                        bytes:
+                          type: integer
+                          format: int64
+                        totalBytes:
+                          type: integer
+                          format: int64
                     time:
                       type: string
                       format: date-time

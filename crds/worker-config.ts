@@ -206,6 +206,13 @@ const network = z.object({
 });
 export type Network = z.output<typeof network>;
 
+const transfer = z.object({
+  bytes: z.int(),
+  totalBytes: z.number(),
+  kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
+});
+export type Transfer = z.output<typeof transfer>;
+
 /** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
@@ -216,9 +223,9 @@ export const workerReport = z.object({
   /** Progress of tokenizing text, until compilation or training starts. */
   tokenizedRows: z.int().optional(),
   /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
-  download: z
-    .object({ bytes: z.int(), totalBytes: z.number(), kind: z.enum(['checkpoint', 'broadcast']).optional() })
-    .optional(),
+  download: transfer.optional(),
+  /** Progress of exporting the model, after training. */
+  export: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
   loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
@@ -254,10 +261,9 @@ export const workerReport = z.object({
 });
 export type WorkerReport = z.output<typeof workerReport>;
 
-export type Transfer = NonNullable<WorkerReport['download']>;
-
 export function describeTransfer({ kind }: Transfer): string {
   if (kind === undefined) return 'downloading the weights';
+  if (kind === 'export') return 'exporting the model';
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }
 

@@ -4,7 +4,30 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { dryRunJob } from './dry-run.ts';
 import { type Manifest, readManifests } from './manifest.ts';
+import type { Terminal } from './output.ts';
 import { predictionLines } from './plan/report.ts';
+import { validate } from './validate.ts';
+
+describe('hayate validate', () => {
+  it('warns that a cluster rejects weights across pods without shared storage', async () => {
+    const training = { program: { module: '/in/the/image.mjs' }, globalBatchSize: 2, steps: 1 };
+    const spec = { workers: { replicas: 2 }, training, memory: { sharding: 'Full' } };
+    const text = JSON.stringify({
+      apiVersion: 'hayate.dev/v1alpha1',
+      kind: 'TrainingJob',
+      metadata: { name: 'a' },
+      spec,
+    });
+    let output = '';
+    const terminal = { write: (line: string) => void (output += line) } as Terminal;
+    await validate(
+      readManifests([{ path: 'job.json', text }], () => true),
+      terminal,
+      new AbortController().signal,
+    );
+    assert.match(output, /warning: a cluster rejects this job unless .*memory.sharding: Full .* s3:\/\/ URL/);
+  });
+});
 
 describe('dryRunJob @integration', () => {
   it("does not resolve relative paths against the shell's directory, and suggests a fix", async () => {

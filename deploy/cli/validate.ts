@@ -1,4 +1,6 @@
 import { existsSync } from 'node:fs';
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { dryRunJob } from './dry-run.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
@@ -27,11 +29,19 @@ export async function validate(
       messages.push(...data.map(({ message }) => message));
       if (data[0] !== undefined) messages.push(`a sample, with its trained tokens in ⟦ ⟧: ${data[0].sample}`);
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
+      warnings.push(...clusterWarnings(job));
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
     }
   }
   return status;
+}
+
+/** The pods of a local cluster share all files, and only a cluster knows its administrator's defaults. */
+function clusterWarnings({ name, namespace, object }: Manifest): string[] {
+  const spec = trainingJobSpec.parse(object.spec);
+  const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });
+  return problem === undefined ? [] : [`a cluster rejects this job unless its jobDefaults provide storage: ${problem}`];
 }
 
 function whyUnchecked(job: Manifest, configuration: readonly Configuration[]): string | undefined {

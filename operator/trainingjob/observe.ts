@@ -181,6 +181,7 @@ function reported(report: WorkerReport): Reported {
       ...(memory === undefined ? {} : { memory: peaksOf(memory) }),
       ...(report.sharding !== undefined && { sharding: report.sharding.slice(0, 64) }),
       ...(report.network && { network: networkOf(report.network) }),
+      ...(report.export && { export: report.export }),
       engine: engine.slice(0, 64),
       ...(weightsDigest === undefined ? {} : { weightsDigest: weightsDigest.slice(0, 128) }),
     },

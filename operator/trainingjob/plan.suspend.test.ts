@@ -166,6 +166,17 @@ describe('planJob: progress', () => {
     assert.equal(cluster.status.progress?.step, 3, 'a job that succeeded has done all its steps');
   });
 
+  it('counts the export after an early stop as progress, so that the job does not look stalled', () => {
+    const cluster = runningCluster();
+    for (const bytes of [2 ** 32, 2 ** 33]) {
+      cluster.nowMs += 1000 * second;
+      cluster.report = { ...report(1), stoppedEarly: 'no improvement', export: { bytes, totalBytes: 2 ** 38 } };
+      cluster.reconcile();
+      assert.deepEqual(cluster.status.progress?.export, { bytes, totalBytes: 2 ** 38 });
+      assert.equal(Date.parse(cluster.status.progress.time), cluster.nowMs);
+    }
+  });
+
   it('records the final progress of a suspended or failed job', () => {
     for (const stop of [
       (cluster: SimulatedCluster) => cluster.edit({ suspend: true }),

@@ -2,6 +2,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
+import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
 import type { Observed } from './observe.ts';
@@ -35,7 +36,10 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejecting(observed.problems);
   const isStopped = isFinished(status) || job.spec.suspend;
-  const problem = isStopped ? undefined : serviceAccountProblem(job, settings.serviceAccount);
+  const problem = isStopped
+    ? undefined
+    : (serviceAccountProblem(job, settings.serviceAccount) ??
+      (settings.hasSharedVolume ? undefined : sharedStorageProblem(job)));
   if (problem !== undefined) return rejecting([problem]);
   const plan = planPhase(observed, job, settings);
   return settings.kueue ? withKueue(observed, job, plan, settings.kueue, settings.workerImage) : plan;

@@ -50,10 +50,19 @@ describe('workers with a sharded state @native', function () {
     const { workers } = await complete(rig, { ...job, sharding: 'Optimizer', steps: 2, attempt: 2 });
     // Rank 0 itself holds 8 MiB of weights and half of Adam's 16 MiB.
     assert.match(workers[0]!.output, /reading the checkpoint: 24.0 MiB of 24.0 MiB/);
+    assert.match(workers[0]!.output, /exporting the model: 16.0 MiB of 16.0 MiB/);
   });
 
-  it('refuse weights that span pods without shared storage', async () => {
-    const workers = rig.start({ worldSize: 2, sharding: 'Full', env, envByWorker: volumeOnRank0() });
+  it('refuse weights that span pods without shared storage, before the model is built', async () => {
+    const module = path.join(rig.directory, 'slow.mjs');
+    writeFileSync(module, 'await new Promise((resolve) => setTimeout(resolve, 3_600_000));');
+    const workers = rig.start({
+      program: { module },
+      worldSize: 2,
+      sharding: 'Full',
+      env,
+      envByWorker: volumeOnRank0(),
+    });
     const { code, termination } = await workers[0]!.ended;
     assert.deepEqual([code, termination?.reason], [2, 'StorageNotShared'], outputs(workers));
     assert.match(termination!.message, /rank 1 cannot write to checkpoint.directory .* s3:\/\/ URL/);

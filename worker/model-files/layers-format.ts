@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { digestTensors } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
-import { byteChunks } from '../checkpoint/state-buffer.ts';
+import { byteChunks, totalBytes } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type Content } from '../storage/storage.ts';
 import { type ModelTensor, valuesOf } from './source-tensor.ts';
@@ -17,6 +17,8 @@ export interface TrainedModel {
 export interface ModelFile {
   name: string;
   content: Content;
+  /** The size of a file of weights. */
+  bytes?: number;
 }
 
 function tensorContent(tensors: readonly ModelTensor[]): Content {
@@ -48,7 +50,7 @@ export async function layersFormat({ layers, tensors }: TrainedModel): Promise<M
     weightsManifest: [{ paths: [file], weights: manifest }],
   };
   return [
-    { name: file, content: tensorContent(weights) },
+    { name: file, content: tensorContent(weights), bytes: totalBytes(weights) },
     { name: 'model.json', content: [Buffer.from(JSON.stringify(json))] },
   ];
 }

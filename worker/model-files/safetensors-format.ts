@@ -1,5 +1,5 @@
 import { safetensorsHeader } from '../checkpoint/format.ts';
-import { byteChunks, chunkBytes } from '../checkpoint/state-buffer.ts';
+import { byteChunks, chunkBytes, totalBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { toBfloat16 } from '../engine/xla/bfloat16.ts';
 import { StorageError } from '../storage/storage-error.ts';
@@ -27,13 +27,14 @@ export function safetensorsFile(
   metadata: Readonly<Record<string, string>>,
   { dtype = 'float32' }: SafetensorsOptions = {},
 ): ModelFile {
+  const header = safetensorsHeader(tensors, metadata, storedTypes[dtype]);
   async function* content() {
-    yield safetensorsHeader(tensors, metadata, storedTypes[dtype]);
+    yield header;
     for (const tensor of tensors)
       for await (const values of valuesOf(tensor))
         yield* dtype === 'float32' ? byteChunks(values) : rounded(values, dtype, tensor.name);
   }
-  return { name, content };
+  return { name, content, bytes: header.length + totalBytes(tensors) / (dtype === 'float32' ? 1 : 2) };
 }
 
 /** `model.safetensors` if the tensors fit one shard. Otherwise the shards of `save_pretrained`, then their index. */

@@ -3,7 +3,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { copiedFiles } from '../program/pretrained.ts';
 import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
+import { type Content, chunksOf, type Storage } from '../storage/storage.ts';
 import { StorageError, storageError } from '../storage/storage-error.ts';
 import {
   exportProblem,
@@ -66,6 +66,8 @@ export interface WriteOptions extends HuggingFaceOptions {
   beforeReplacing?: (names: readonly string[]) => void;
   /** Called before each file is written. */
   onFile?: (name: string) => void;
+  /** Called while the files of weights are written, with the bytes of all of them. */
+  onProgress?: (bytes: number, totalBytes: number) => void;
   /** The setting that selects the folder, for errors. */
   setting?: string;
 }
@@ -79,7 +81,7 @@ export async function writeModel(
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false, beforeReplacing, onFile, setting, ...options }: WriteOptions = {},
+  { removesOtherFormats = false, beforeReplacing, onFile, onProgress, setting, ...options }: WriteOptions = {},
 ): Promise<void> {
   const fail = (cause: unknown): never => {
     throw storageError(folder, 'write the model', cause, setting);
@@ -100,14 +102,28 @@ export async function writeModel(
     await storage.abortWrites(folder).catch(() => {});
     // The shards are replaced one by one, so the old index would combine two models if this is interrupted.
     if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
-    for (const { name, content } of files) {
+    const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
+    let doneBytes = 0;
+    for (const { name, content, bytes = 0 } of files) {
       onFile?.(name);
-      await storage.write(joinLocation(folder, name), content);
+      const before = doneBytes;
+      const report = (count: number) => onProgress?.(before + count, totalBytes);
+      await storage.write(joinLocation(folder, name), bytes === 0 ? content : () => counted(content, report));
+      doneBytes += bytes;
     }
     for (const name of replaced)
       if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
     fail(cause);
+  }
+}
+
+async function* counted(content: Content, report: (bytes: number) => void): AsyncGenerator<Uint8Array> {
+  let bytes = 0;
+  for await (const chunk of chunksOf(content)) {
+    yield chunk;
+    bytes += chunk.length;
+    report(bytes);
   }
 }
 

@@ -1,4 +1,5 @@
 import { dirname } from 'node:path';
+import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { hasShardedWeights } from '../checkpoint/state-buffer.ts';
 import type { BuildSummary } from '../compile/summary.ts';
@@ -8,7 +9,7 @@ import { moduleFile } from '../program/load.ts';
 import type { ComputeLink } from './compute-link.ts';
 import type { Context } from './context.ts';
 import { checkpointDirectory } from './restore.ts';
-import { type ShardGroup, sharedStorageAdvice } from './shard-group.ts';
+import type { ShardGroup } from './shard-group.ts';
 import { WorkerError } from './termination.ts';
 
 /** Whether a rank without a checkpoint skips initialization, because rank 0 probably has other weights. */

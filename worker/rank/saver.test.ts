@@ -137,6 +137,23 @@ describe('Saver with a state buffer', function () {
     assert.deepEqual(readdirSync(best), ['model.safetensors']);
   });
 
+  it('reports the progress of exporting the model and the best model as one total', async () => {
+    const saver = open({});
+    const state = { step: 1, tensors: allocateState(layout).tensors };
+    saver.setModel({ topology: {}, weights: [{ name: 'head', layersName: 'head' }] }, { tensors: [] });
+    saver.saveBest(state, undefined);
+    await saver.flush();
+    const reports: { bytes: number; totalBytes: number }[] = [];
+    await saver.writeModel({ namespace: 'default', name: 'net' }, state, history, (each) => reports.push(each));
+    const written = globSync(`${directory}/models/**/*.{bin,safetensors}`).map((file) => readFileSync(file).length);
+    const totalBytes = written.reduce((sum, bytes) => sum + bytes);
+    assert.deepEqual(reports.at(-1), { bytes: totalBytes, totalBytes });
+    assert.ok(reports.length > written.length);
+    assert.ok(
+      reports.every((each, at) => each.totalBytes === totalBytes && each.bytes > (reports[at - 1]?.bytes ?? 0)),
+    );
+  });
+
   it('writes checksums that a streaming export verifies', async () => {
     await save(1);
     corrupt(find('step'));

@@ -15,7 +15,7 @@ import { checkFreeSpace } from '../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../checkpoint/result.ts';
 import { type ShardWriters, writeShards } from '../checkpoint/shard-files.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { hasShardedWeights, withoutSlots } from '../checkpoint/state-buffer.ts';
+import { hasShardedWeights, smallStateBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../checkpoint/write.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -33,6 +33,8 @@ export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
 }
+
+type OnProgress = Parameters<typeof copyBest>[2];
 
 interface JobName {
   namespace: string;
@@ -111,10 +113,7 @@ export class Saver {
   }
 
   /** Copies the best model of the job that this one resumes from, unless it has its own. Throws StorageError. */
-  async inheritBest(
-    job: { directory: string; jobUid: string },
-    onProgress?: Parameters<typeof copyBest>[2],
-  ): Promise<void> {
+  async inheritBest(job: { directory: string; jobUid: string }, onProgress?: OnProgress): Promise<void> {
     const { storage } = this.#options;
     this.#hasInheritedBest = true;
     const file = (await findBestModel(this.#options, storage)) ? undefined : await findBestModel(job, storage);
@@ -183,8 +182,9 @@ export class Saver {
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
    * Returns that directory. Sharded weights are streamed from the last checkpoint. Throws StorageError.
+   * @param onProgress called with the bytes of both models that have been written, unless they are small
    */
-  async writeModel(job: JobName, state: TrainingState, history: History): Promise<string> {
+  async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<string> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen } = this.#frozen;
@@ -198,11 +198,16 @@ export class Saver {
         throw storageError(bestPath, 'remove the best model of an earlier job', cause);
       });
     }
-    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, { removesOtherFormats: true });
     const best = await findBestModel(this.#options, storage);
+    const reporting = (modelsDone: number) => (bytes: number, modelBytes: number) => {
+      const totalBytes = (best === undefined ? 1 : 2) * modelBytes;
+      if (totalBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes });
+    };
+    const options = { removesOtherFormats: true, onProgress: reporting(0) };
+    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage);
-      await writeModel(bestPath, kept, defaultFormats(kept), storage);
+      await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });
     }
     return outputPath;
   }

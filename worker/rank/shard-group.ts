@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto';
+import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import { z } from 'zod';
 import { readJson } from '../checkpoint/file.ts';
 import { attemptDirectory } from '../checkpoint/job-directory.ts';
@@ -23,9 +24,6 @@ import type { Retained } from './retained.ts';
 import type { TransferCounter } from './telemetry/transfer-counter.ts';
 import { WorkerError } from './termination.ts';
 
-export const sharedStorageAdvice =
-  'set checkpoint.directory to an s3:// URL, or to an absolute path on a ReadWriteMany volume of workers.template';
-
 /** The ranks of a job whose state is sharded, as they save and restore it together. See ADR 35. */
 export interface ShardGroup extends ShardWriters {
   /** checkpoint.directory, as rank 0 resolves it. */
@@ -43,6 +41,13 @@ interface Attempt {
   /** Also counts what other ranks read through this one. */
   reading: TransferCounter;
   onFailure: (error: unknown) => void;
+  /** The result of {@link requireSharedStorage}, if it was called. */
+  probed: Promise<Probed> | undefined;
+}
+
+interface Probed {
+  directory: string;
+  remoteRanks: number[];
 }
 
 /**
@@ -96,20 +101,18 @@ async function exchangePieces(
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for weights that need several pods. */
 async function openFiles(
   context: Context,
-  { group, retained, reading, onFailure }: Attempt,
+  { group, retained, reading, onFailure, probed }: Attempt,
   layout: StateLayout,
   open: DisposableStack,
 ): Promise<Pick<ShardGroup, 'directory' | 'files' | 'isRemote'>> {
   const { config, log } = context;
   const { rank, job, processesPerWorker } = config;
   const storage = jobStorage(context);
-  const { directory, remoteRanks } = await probeStorage(context, group.member);
+  const spansPods = hasShardedWeights(layout) && shardCount(layout)! > processesPerWorker;
+  const { directory, remoteRanks } = await (probed ??
+    (spansPods ? requireSharedStorage : probeStorage)(context, group.member));
   if (rank === 0 && remoteRanks.length > 0) {
-    const problem = `${rankNames(remoteRanks)} cannot write to checkpoint.directory (${directory}) of rank 0`;
-    if (hasShardedWeights(layout) && shardCount(layout)! > processesPerWorker) {
-      const message = `the weights are sharded across pods, but ${problem}; ${sharedStorageAdvice}`;
-      throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
-    }
+    const problem = notShared({ directory, remoteRanks });
     log.info(`${problem}, so their shards pass through rank 0; for faster checkpoints, ${sharedStorageAdvice}`);
     reading.totalBytes += remoteRanks.length * totalBytes(sharded(allTensors(layout)));
     open.defer(serveFiles(retained.control!.server, { directory, attempt: job.attempt, storage, onRead: reading.add }));
@@ -130,11 +133,23 @@ async function openFiles(
   return { directory, files, isRemote: true };
 }
 
+function notShared({ directory, remoteRanks }: Probed): string {
+  return `${rankNames(remoteRanks)} cannot write to checkpoint.directory (${directory}) of rank 0`;
+}
+
+/**
+ * For weights that are sharded over all ranks, which must call it concurrently.
+ * @throws WorkerError on rank 0 unless all ranks see its storage; StorageError
+ */
+export async function requireSharedStorage(context: Context, member: Group['member']): Promise<Probed> {
+  const probed = await probeStorage(context, member);
+  if (context.config.rank > 0 || probed.remoteRanks.length === 0) return probed;
+  const message = `the weights are sharded across pods, but ${notShared(probed)}; ${sharedStorageAdvice}`;
+  throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
+}
+
 /** Rank 0 writes a random token. A rank shares its volume if it reads that token at the same path, and can write. */
-async function probeStorage(
-  context: Context,
-  member: Group['member'],
-): Promise<{ directory: string; remoteRanks: number[] }> {
+async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const [own, storage] = [checkpointDirectory(context), jobStorage(context)];
   if (isS3(own) || worldSize === processesPerWorker) return { directory: own, remoteRanks: [] };

@@ -25,7 +25,7 @@ import { type RendezvousResult, rendezvous } from './rendezvous.ts';
 import { trainingDigest } from './restore.ts';
 import type { Retained } from './retained.ts';
 import type { Saver } from './saver.ts';
-import { openShardGroup, type ShardGroup } from './shard-group.ts';
+import { openShardGroup, requireSharedStorage, type ShardGroup } from './shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
 import type { TransferCounter } from './telemetry/transfer-counter.ts';
@@ -72,6 +72,7 @@ class Attempt {
   /** Set on rank 0, and on all ranks if the state is sharded. */
   #saver: Saver | undefined;
   #shards: ShardGroup | undefined;
+  #probed: ReturnType<typeof requireSharedStorage> | undefined;
   #group: Group | undefined;
   #backend: Backend | undefined;
   #identity: JobIdentity | undefined;
@@ -141,6 +142,9 @@ class Attempt {
     this.#stopOnSigterm(group);
     await this.#failure.race(group.member.join());
     this.#joined.resolve(group.member);
+    // Compiling takes minutes. Only with Auto must it decide whether the weights span pods.
+    if (config.memory.sharding === 'Full') this.#probed = requireSharedStorage(this.#context, group.member);
+    this.#probed?.catch(this.#failure.fail);
     return group;
   }
 
@@ -172,7 +176,7 @@ class Attempt {
 
   async #openShards(group: Group, buffer: TrainingState, reading: TransferCounter): Promise<void> {
     const { telemetry, retained } = this.#resources;
-    const attempt = { group, retained, reading, onFailure: this.#failure.fail };
+    const attempt = { group, retained, reading, onFailure: this.#failure.fail, probed: this.#probed };
     this.#shards = await openShardGroup(this.#context, attempt, buffer, this.#shardServices);
     this.#saver ??= openSaver(this.#context, this.#failure, telemetry, this.#shards.directory);
     this.#saver.setWriters(this.#shards);
@@ -251,7 +255,8 @@ class Attempt {
     try {
       const warning = await this.#saver?.settle(state, telemetry.history, savesBest);
       if (warning !== undefined) warn(warning);
-      telemetry.exported(await this.#saver?.writeModel(config.job, state, telemetry.history));
+      const onProgress = (progress: Transfer) => telemetry.downloading({ ...progress, kind: 'export' });
+      telemetry.exported(await this.#saver?.writeModel(config.job, state, telemetry.history, onProgress));
     } catch (error) {
       const advice = 'run hayate export to create the model from the last checkpoint';
       warn({ reason: 'ExportFailed', message: `${(error as Error).message}; ${advice}` });

@@ -34,6 +34,13 @@ describe('the progress of a job that compiles', () => {
     assert.match(progressLine(state, 100, 0), /░ sending the state to the other ranks, 128 MiB of 256 MiB$/);
   });
 
+  it('shows the export of the model', () => {
+    const exporting = { ...report, step: 100, export: { bytes: 2 ** 34, totalBytes: 2 ** 35 } };
+    const state: JobState = { ...starting, phase: 'Running', report: exporting };
+    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ exporting the model, 16.0 GiB of 32.0 GiB');
+    assert.equal(plainProgress(state, 0), 'gpt2: exporting the model, 16.0 GiB of 32.0 GiB');
+  });
+
   it('shows the elapsed time of the first step', () => {
     const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
     assert.equal(plainProgress(state, 0), 'gpt2: step 0/100, first step running for 12 s');

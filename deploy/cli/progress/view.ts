@@ -1,4 +1,4 @@
-import { describeTransfer, type Network } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, type Network, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { failureSummary, isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
@@ -20,6 +20,10 @@ export function progressLine(state: JobState, columns: number, nowMs: number): s
     report !== undefined &&
     (report.compilation ?? report.download ?? report.loading ?? report.tokenizedRows) === undefined;
   if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
+  if (report.export !== undefined) {
+    const share = report.export.bytes / report.export.totalBytes;
+    return cut(`${state.name}  ${bar(share)} ${fields(state, nowMs).join('')}`, columns);
+  }
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
   for (const field of fields(state, nowMs)) {
@@ -42,6 +46,7 @@ export function plainProgress(state: JobState, nowMs: number): string {
 function fields(state: JobState, nowMs: number): string[] {
   const { report } = state;
   if (report === undefined) return [];
+  if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   const parts = [`step ${report.step}/${state.totalSteps}`];
   if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
@@ -60,6 +65,10 @@ function fields(state: JobState, nowMs: number): string[] {
   return parts;
 }
 
+function transferText(transfer: Transfer): string {
+  return `${describeTransfer(transfer)}, ${formatBytes(transfer.bytes)} of ${formatBytes(transfer.totalBytes)}`;
+}
+
 function waitingText(state: JobState): string {
   const { done = 0, total = 0, seconds = 0 } = state.report?.compilation ?? {};
   if (state.phase === 'Starting' && done < total) {
@@ -72,7 +81,7 @@ function waitingText(state: JobState): string {
     return `${bar(loading.tensors / loading.total)} loading the weights, ${loading.tensors}/${loading.total} tensors`;
   }
   if (state.phase === 'Starting' && isTransferring) {
-    return `${bar(bytes / totalBytes)} ${describeTransfer(download)}, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`;
+    return `${bar(bytes / totalBytes)} ${transferText(download)}`;
   }
   const rows = state.report?.tokenizedRows;
   if (state.phase === 'Starting' && rows !== undefined) return `tokenizing the data, ${rows} rows`;

@@ -64,6 +64,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(best !== undefined && { best: inNumbers(best) }),
     ...(progress.sharding !== undefined && { sharding: progress.sharding }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
+    ...(progress.export && { export: progress.export }),
     ...(network?.busBytesPerSecond !== undefined && {
       network: { ...network, busBytesPerSecond: Number(network.busBytesPerSecond) },
     }),

@@ -30,6 +30,45 @@ const keptIn = (cluster: SimulatedCluster) => {
   return `${found?.status}: ${found?.message}`;
 };
 
+describe('weights that are sharded across pods', () => {
+  const mounted = (mountPath: string, source: object) => ({
+    volumes: [{ name: 'shared', ...source }],
+    containers: [{ name: 'worker', volumeMounts: [{ name: 'shared', mountPath }] }],
+  });
+  const claim = { persistentVolumeClaim: { claimName: 'shared' } };
+  const start = (checkpoint: object, spec: object = {}, { replicas = 2, defaults = {} } = {}) => {
+    const memory = { sharding: 'Full' };
+    const cluster = new SimulatedCluster(specOf({ workers: { replicas, template: { spec } }, checkpoint, memory }));
+    cluster.jobDefaults = defaults;
+    cluster.reconcile();
+    return cluster;
+  };
+
+  it('are rejected before any pod is created if the pods cannot share the checkpoint directory', () => {
+    for (const cluster of [
+      start({}),
+      start({ volumeClaimName: 'data' }, mounted('/shared', claim)),
+      start({ directory: '/shared/run' }, mounted('/shared', { emptyDir: {} })),
+      start({ directory: '/tmp/run' }),
+    ]) {
+      assert.deepEqual([cluster.condition('Accepted'), cluster.podNames], ['False Invalid', []]);
+      assert.match(cluster.status.conditions?.[0]?.message ?? '', /memory.sharding: Full .* s3:\/\/ URL/);
+    }
+  });
+
+  it('are accepted if the directory may be shared, also by a volume that a webhook adds', () => {
+    for (const cluster of [
+      start({}, {}, { replicas: 1 }),
+      start({ directory: 's3://bucket/run' }),
+      start({}, {}, { defaults: { checkpoint: { directory: 's3://bucket/run' } } }),
+      start({}, mounted('/volume', claim)),
+      start({ directory: '/shared/run' }, mounted('/shared', claim)),
+      start({ directory: '/injected/run' }),
+    ])
+      assert.equal(cluster.status.phase, 'Starting');
+  });
+});
+
 describe('the checkpoint volume', () => {
   it("is the job's PVC, mounted only by rank 0 and writable by a non-root user", () => {
     const cluster = clusterOf({ volumeClaimName: 'data' });

@@ -1,8 +1,10 @@
 import path from 'node:path/posix';
-import { isS3Url, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
+import { isS3Url, sharedStorageAdvice, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { hasEnded, type Pod } from '../../kube/core.ts';
+import { hasEnded, type Pod, type Volume } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
+import type { Job } from './labels.ts';
+import { desiredPod } from './pod.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
@@ -64,12 +66,8 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
     return { type: 'CheckpointsPersistent', status: true, reason: 'InObjectStorage', message };
   }
   const checkpointPath = path.resolve(volumePath, directory);
-  const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
-  const [nearest] = mounts
-    .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
-    .sort((a, b) => path.resolve('/', b.mountPath).length - path.resolve('/', a.mountPath).length);
-  const volume = pod.spec.volumes?.find(({ name }) => name === nearest?.name);
-  if (volume === undefined || volume.emptyDir !== undefined || volume.ephemeral !== undefined) {
+  const volume = volumeAt(pod, checkpointPath);
+  if (volume === undefined || isOfPod(volume)) {
     const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
     return { type: 'CheckpointsPersistent', status: false, reason: 'NoVolume', message };
   }
@@ -77,4 +75,30 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
   const where = claimName === undefined ? `volume ${volume.name}` : `PersistentVolumeClaim ${claimName}`;
   const message = `checkpoints and trained weights are in ${checkpointPath}, on ${where}`;
   return { type: 'CheckpointsPersistent', status: true, reason: 'OnVolume', message };
+}
+
+/**
+ * Returns an error message if the weights are sharded across pods that cannot share the checkpoint directory. A webhook
+ * may add a volume, and a volume may or may not be shared, so in those cases the workers find out.
+ */
+export function sharedStorageProblem(job: Job): string | undefined {
+  const { memory, workers, checkpoint } = job.spec;
+  if (memory.sharding !== 'Full' || workers.replicas < 2 || isS3Url(checkpoint.directory)) return undefined;
+  const checkpointPath = path.resolve(volumePath, checkpoint.directory);
+  const volume = volumeAt(withCheckpointVolume(desiredPod(job, 0, 1, ''), 0, checkpoint), checkpointPath);
+  const isOfRank0 = volume?.name === volumeName && volumeAt(desiredPod(job, 1, 1, ''), checkpointPath) === undefined;
+  if (volume === undefined || !(isOfPod(volume) || isOfRank0)) return undefined;
+  return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
+}
+
+function isOfPod({ emptyDir, ephemeral }: Volume): boolean {
+  return emptyDir !== undefined || ephemeral !== undefined;
+}
+
+function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
+  const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
+  const [nearest] = mounts
+    .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
+    .sort((a, b) => path.resolve('/', b.mountPath).length - path.resolve('/', a.mountPath).length);
+  return pod.spec.volumes?.find(({ name }) => name === nearest?.name);
 }

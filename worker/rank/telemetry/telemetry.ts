@@ -138,7 +138,7 @@ export class Telemetry {
       ...workerReport(this.#run),
       ...this.#compilation.status,
       ...(this.#tokenizedRows !== undefined && { tokenizedRows: this.#tokenizedRows }),
-      ...(this.#download && { download: this.#download }),
+      ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
       ...(this.#loading && { loading: this.#loading }),
     };
     return this.#run.rank === 0 && (report.totalSteps > 0 || isOfStartup(report)) ? report : undefined;
@@ -356,6 +356,7 @@ export class Telemetry {
 
   /** Records the directory to which rank 0 exported the model. */
   exported(outputPath: string | undefined): void {
+    this.#download = undefined;
     if (outputPath !== undefined) this.#run = { ...this.#run, model: outputPath };
   }
 
