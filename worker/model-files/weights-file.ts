@@ -78,7 +78,7 @@ async function openHttp(
     httpGet(new URL(url), { ...sent, range: 'bytes=0-0' }, abort.signal),
   );
   try {
-    if (status !== 200 && status !== 206) {
+    if (![200, 206, 429].includes(status)) {
       const error = new Error(`the server responded with ${status}`);
       throw isTransientStatus(status) ? unavailable(error) : error;
     }
@@ -101,10 +101,11 @@ async function openHttp(
   } finally {
     abort.abort();
   }
-  const bytes = Number(headers['content-range']?.split('/')[1]);
-  if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const retry = { ...defaultRetry, timeoutMs };
   const file = new HttpFile(new URL(url), { headers: sent, warn() {}, retry, redirect });
+  // A server that limits the rate can be reached, so it is worth the wait.
+  const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
+  if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {
     let done = 0;
     for await (const chunk of file.stream(offset, Math.min(bytes, offset + target.length))) {

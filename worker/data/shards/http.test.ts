@@ -32,6 +32,13 @@ describe('HttpFile', () => {
     assert.ok(server.requests.every(({ headers }) => headers.authorization === 'token'));
   });
 
+  it('waits as long as a RateLimit header says', async () => {
+    server.faults.push((response) => response.writeHead(429, { ratelimit: '"resolvers";r=0;t=1' }).end());
+    const startedMs = performance.now();
+    assert.equal(await open('a').size(), 10);
+    assert.ok(performance.now() - startedMs >= 950);
+  });
+
   it('times out stalled headers and stalled bodies', async () => {
     server.faults.push(
       () => {},

@@ -31,6 +31,16 @@ export function isTransientStatus(status: number): boolean {
   return status === 408 || status === 429 || status >= 500;
 }
 
+/** The Hugging Face Hub counts requests in windows of five minutes. */
+const maxRateLimitSeconds = 300;
+
+/** How long a response with status 429 asks to wait (draft-ietf-httpapi-ratelimit-headers), or else 0. */
+export function rateLimitMs({ status, headers }: HttpResponse): number {
+  if (status !== 429) return 0;
+  const seconds = /\br=0;\s*t=(\d+)/.exec(String(headers['ratelimit']))?.[1] ?? headers['retry-after'];
+  return 1000 * Math.min(maxRateLimitSeconds, Math.max(1, Number(seconds)) || 0);
+}
+
 /** A file that is read with range requests (RFC 9110, section 14). */
 export class HttpFile {
   /** Omits credentials. */
@@ -77,6 +87,7 @@ export class HttpFile {
         const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
         const response = await timed(this.#get(headers, abort.signal));
         retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers['retry-after']) || 0);
+        retryAfterMs = Math.max(retryAfterMs, rateLimitMs(response));
         let position = this.#accept(response, offset);
         if (response.status === 416) return;
         const chunks = response.body[Symbol.asyncIterator]();

@@ -33,7 +33,7 @@ export function hubAccess(env: Env, code: ProgramError['code']): { url: string; 
   return { url: url.href.replace(/\/$/, ''), headers: token === '' ? {} : { authorization: `Bearer ${token}` } };
 }
 
-const isCommit = (revision: string) => /^[0-9a-f]{40}$/.test(revision);
+export const isCommit = (revision: string) => /^[0-9a-f]{40}$/.test(revision);
 
 /** `hf://datasets/OWNER/NAME[@REVISION]/PATH` is the syntax of huggingface_hub's `HfFileSystem`. */
 function parseLocation(location: string) {

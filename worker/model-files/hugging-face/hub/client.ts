@@ -1,6 +1,8 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import { HttpFile, isTransientStatus } from '../../../data/shards/http.ts';
-import { hubAccess } from '../../../data/shards/hub.ts';
+import { dataScope } from '../../../data/scope.ts';
+import { HttpFile, isTransientStatus, rateLimitMs } from '../../../data/shards/http.ts';
+import { hubAccess, isCommit } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
 import { type Headers, httpGet, nameOf, readAtMost } from '../../../io/http.ts';
 import { parseBoundedJson } from '../../../io/json.ts';
@@ -8,6 +10,7 @@ import { ProgramError, textOf } from '../../../program/program-error.ts';
 import type { Env, HubFile } from './cache.ts';
 
 const apiTimeoutMs = 15_000;
+const rateLimitRetries = 4;
 const maxResponseBytes = 16 << 20;
 /** Ids become file names in the cache. */
 const objectId = z.string().regex(/^[\w*]{40,64}$/);
@@ -40,10 +43,14 @@ export class HubClient {
     this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
   }
 
-  /** Resolves a revision, and lists the files in the root of the repository. */
-  async list(revision: string): Promise<{ commit: string; files: HubFile[] }> {
-    const { sha: commit } = await this.#get('revision', revision, modelInfo);
-    const entries = (await this.#get('tree', commit, tree)).filter(({ path }) => !path.includes('/'));
+  /**
+   * Resolves a revision, and lists the files in the root of the repository.
+   * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together
+   */
+  async list(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
+    const retries = waits ? rateLimitRetries : 0;
+    const commit = isCommit(revision) ? revision : (await this.#get('revision', revision, modelInfo, retries)).sha;
+    const entries = (await this.#get('tree', commit, tree, retries)).filter(({ path }) => !path.includes('/'));
     return {
       commit,
       files: entries.map(({ path, size, oid, lfs }) => ({ name: path, bytes: size, oid: lfs?.oid ?? oid })),
@@ -69,11 +76,12 @@ export class HubClient {
     }
   }
 
-  async #get<T>(route: string, revision: string, schema: z.ZodType<T>): Promise<T> {
+  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, retries: number): Promise<T> {
     const url = new URL(`${this.#url}/api/models/${this.#model}/${route}/${encodeURIComponent(revision)}`);
     const abort = new AbortController();
     const timer = setTimeout(() => abort.abort(new Error(`timed out after ${apiTimeoutMs} ms`)), apiTimeoutMs);
-    let status: number;
+    let status: number | undefined;
+    let waitMs = 0;
     try {
       if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');
       const response = await httpGet(url, this.#headers, abort.signal);
@@ -83,18 +91,28 @@ export class HubClient {
         if (data === undefined) throw new Error('its response is not that of the Hub');
         return data;
       }
-      if (isTransientStatus(status) || status === 407) throw new Error(`HTTP ${status}`);
+      if (status === 429 && retries > 0) waitMs = rateLimitMs(response) || apiTimeoutMs;
+      else if (isTransientStatus(status) || status === 407) throw new Error(`HTTP ${status}`);
     } catch (cause) {
       const why = `${this.#endpoint} is unavailable: ${textOf(abort.signal.reason ?? cause)}`;
-      const advice =
-        'allow egress to it or set HTTPS_PROXY, set HF_ENDPOINT to a mirror, or use a model folder on a volume';
+      const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
+      const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
       throw new DataUnavailableError(`${this.#model} is not in the cache, and ${why}; ${advice}`, { cause });
     } finally {
       clearTimeout(timer);
       abort.abort();
     }
+    if (waitMs > 0) {
+      dataScope().warn(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
+      await sleep(waitMs);
+      return await this.#get(route, revision, schema, retries - 1);
+    }
     const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
     throw this.#denied(`${problem}; check the name (a folder's path starts with / or ./)`);
+  }
+
+  get #limitAdvice(): string {
+    return `${this.#headers.authorization === undefined ? 'set HF_TOKEN' : 'use the HF_TOKEN of a paid account'} for a higher limit`;
   }
 
   #denied(problem: string): ProgramError {

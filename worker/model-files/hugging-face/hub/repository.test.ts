@@ -4,7 +4,9 @@ import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, utimesSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createScope, withScope } from '../../../data/scope.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
+import { readWeights } from '../../read-weights.ts';
 import { fixture } from '../testing/fine-tune.ts';
 import { commit, HubServer } from '../testing/hub-server.ts';
 import type { Env } from './cache.ts';
@@ -52,6 +54,21 @@ describe('a model on the Hugging Face Hub', function () {
   it('is cached in the temporary directory if the cache is not writable', async () => {
     const path = await download({ HF_HUB_CACHE: '/dev/null/hub', TMPDIR: env.HF_HOME });
     assert.ok(path.startsWith(join(env.HF_HOME, 'huggingface/hub')), path);
+  });
+
+  it('waits for the end of a rate limit, unless its weights are cached', async () => {
+    const { fetch, remote } = await open();
+    await fetch(['config.json']);
+    const warnings: string[] = [];
+    server.limits.push(1);
+    const scope = createScope(0, (message) => warnings.push(message));
+    assert.equal((await withScope(scope, () => open({}, commit))).unavailable, undefined);
+    assert.match(warnings.join(), /^waiting 1 s for the rate limit .*; set HF_TOKEN/);
+    server.limits.push(1);
+    assert.notDeepEqual(await readWeights(remote!('model.safetensors')!.url, '/'), []);
+    await download();
+    server.limits.push(300);
+    await download();
   });
 
   it('needs a token if it is gated', async () => {

@@ -1,5 +1,6 @@
 import { readdirSync, type Stats, statSync } from 'node:fs';
 import { basename, isAbsolute, join, resolve } from 'node:path';
+import { isCommit } from '../../../data/shards/hub.ts';
 import { pinRevision } from '../../../data/shards/revisions.ts';
 import { asUnavailable, DataUnavailableError } from '../../../errors/data-unavailable.ts';
 import { formatBytes } from '../../../format.ts';
@@ -73,7 +74,7 @@ export async function openRepository(name: string, revision: string | undefined,
 /** Opens the commit that the job has resolved `revision` to, even if that has since moved or was deleted. */
 async function openPinned(model: string, revision: string, env: Env): Promise<Repository> {
   const opening = openHub(model, revision, env);
-  if (/^[0-9a-f]{40}$/.test(revision)) return await opening;
+  if (isCommit(revision)) return await opening;
   const current = (await opening.catch(() => undefined))?.source.commit;
   const pinned = await pinRevision(`${model}@${revision}`, current);
   if (pinned === undefined || pinned === current) return await opening;
@@ -98,7 +99,10 @@ function openFolder(folder: string): Repository {
 
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const [cache, client] = [new HubCache(model, env), new HubClient(model, env)];
-  const listing = await client.list(revision).catch((error: unknown) => {
+  // Without weights, the cache may be one that another rank is filling, or one from which no job can start.
+  const cached = cache.commitOf(revision);
+  const isCached = cached !== undefined && cache.list(cached).some(isWeights);
+  const listing = await client.list(revision, !isCached).catch((error: unknown) => {
     if (error instanceof DataUnavailableError) return error;
     throw error;
   });

@@ -19,6 +19,8 @@ export class HubServer {
   token: string | undefined;
   /** Replaces the next response with a file. */
   fault: ((content: Buffer, response: ServerResponse) => void) | undefined;
+  /** The next requests exceed the rate limit, and are told to wait for these seconds. */
+  readonly limits: number[] = [];
   readonly #folder: string;
   readonly #repository: { owner: string; sha: string };
   readonly #server = createServer((request, response) => this.#respond(request, response));
@@ -43,7 +45,9 @@ export class HubServer {
     const sha = this.formerCommits.find((former) => url.includes(former)) ?? this.#repository.sha;
     const pattern = `/${owner}/[\\w-]+/(\\w+)/(?:main|refs%2Fpr%2F1|${sha})(?:/(.+))?$`;
     const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
-    if (route === undefined) response.writeHead(404).end();
+    const seconds = this.limits.shift();
+    if (seconds !== undefined) response.writeHead(429, { ratelimit: `"api";r=0;t=${seconds}` }).end();
+    else if (route === undefined) response.writeHead(404).end();
     else if (route === 'revision') response.end(JSON.stringify({ sha }));
     else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));
     else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
