@@ -188,7 +188,7 @@ describe('a job that resumes @e2e', function () {
       ['StepsLost', 'ModelReplaced'],
     );
     const [latest] = findCheckpoints(next.path('checkpoints'), undefined);
-    assert.equal((await loadModel(latest!.file)).step, 4);
+    assert.equal((await loadModel(latest!.files[0]!)).step, 4);
   });
 
   it('is refused if its ranks have different data, which a split with Math.random does not cause', async () => {

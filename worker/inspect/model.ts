@@ -3,7 +3,7 @@ import { pathToFileURL } from 'node:url';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { pageName } from '../model-files/page/page.ts';
-import { type CheckpointModel, readModel } from '../model-files/read-model.ts';
+import { type CheckpointModel, readModel, UnusableCheckpointError } from '../model-files/read-model.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../model-files/write-model.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
@@ -21,6 +21,15 @@ export function stepOf(file: string): number | 'best' | undefined {
  */
 export async function loadModel(file: string): Promise<CheckpointModel> {
   return await readModel(file, defaultStorage);
+}
+
+/** Whether an error of {@link loadModel} or {@link exportModel} says that the checkpoint is damaged. */
+export function isDamaged(error: unknown): error is StorageError {
+  return error instanceof UnusableCheckpointError;
+}
+
+export async function isStored(file: string): Promise<boolean> {
+  return (await defaultStorage.stat(file)) !== undefined;
 }
 
 /** Files on another machine, for which each call has a high latency. */

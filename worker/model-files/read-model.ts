@@ -67,6 +67,9 @@ export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTens
   return { name, shape, sha256, chunks, ranges };
 }
 
+/** The checkpoint itself is damaged or incomplete, so an earlier one may still be usable. */
+export class UnusableCheckpointError extends StorageError {}
+
 function unusable(file: string, reason: string): StorageError {
-  return new StorageError('unusable', `${file} is unusable: ${reason}`);
+  return new UnusableCheckpointError('unusable', `${file} is unusable: ${reason}`);
 }

@@ -39,7 +39,7 @@ export async function* recordedSteps(
   terminal: Terminal,
   env: NodeJS.ProcessEnv,
 ): AsyncGenerator<Recording & { job: string }> {
-  for await (const { job, model } of modelsOf(from, undefined, terminal, env)) {
+  for await (const { job, model } of modelsOf(from, terminal, env)) {
     const timeline = model.history?.timeline;
     if (timeline === undefined) {
       const why = 'steps are recorded from the tenth on, and only if the world size is at least 2';

@@ -8,6 +8,7 @@ import {
   readFileSync,
   rmSync,
   symlinkSync,
+  truncateSync,
   utimesSync,
   writeFileSync,
 } from 'node:fs';
@@ -23,11 +24,11 @@ import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
 import { findCheckpoints, latestRunOf } from './find.ts';
 import {
+  findOnVolume,
   hasEphemeralCheckpoints,
-  loadFromVolume,
   readerPod,
   reconstructWorker,
-  selectCheckpoint,
+  selectCheckpoints,
 } from './from-cluster.ts';
 
 describe('hayate export', () => {
@@ -46,7 +47,7 @@ describe('hayate export', () => {
   }
 
   it('finds the latest checkpoint of each job of a run on a shared volume', () => {
-    put('volume/checkpoints/uid-a/1/step-5.safetensors');
+    const earlier = put('volume/checkpoints/uid-a/1/step-5.safetensors');
     const ofA = put('volume/checkpoints/uid-a/2/step-20.safetensors');
     const ofB = put('volume/checkpoints/uid-b/1/step-9.safetensors');
     put('volume/checkpoints/uid-other/1/step-99.safetensors');
@@ -55,8 +56,8 @@ describe('hayate export', () => {
       symlinkSync(`../.uid/uid-${job}`, join(root, 'work/default', job));
     }
     assert.deepEqual(findCheckpoints(root, undefined), [
-      { job: 'a', file: ofA },
-      { job: 'b', file: ofB },
+      { job: 'a', files: [ofA, earlier] },
+      { job: 'b', files: [ofB] },
     ]);
     assert.throws(() => findCheckpoints(root, 7), /no checkpoint of step 7; available steps: 5, 9, 20/);
   });
@@ -115,6 +116,53 @@ describe('hayate export', () => {
       assert.equal(readFileSync('vgg/model.safetensors', 'utf8'), '');
     });
 
+    describe('whose newest checkpoint is damaged', () => {
+      /** Large enough to be verified only while it is written. */
+      const elements = 4_200_000;
+      async function putCheckpoint(step: number, length: number, uid = 'uid-a'): Promise<string> {
+        const state = { step, tensors: [{ name: 'w', shape: [length], data: new Float32Array(length) }] };
+        const model = { topology: {}, weights: [{ name: 'w', layersName: 'w' }] };
+        const file = put(`.hayate/volume/checkpoints/${uid}/2/step-${step}.safetensors`);
+        writeFileSync(file, Buffer.concat(encodeCheckpoint(uid, state, (await digestState(state)).tensors, { model })));
+        return file;
+      }
+      let warnings: string[];
+      beforeEach(() => {
+        warnings = [];
+        terminal.writeError = (text) => void warnings.push(text);
+      });
+
+      it('exports the previous one, and says so', async () => {
+        truncateSync(await putCheckpoint(9, 2), 100);
+        const file = await putCheckpoint(8, elements);
+        writeFileSync(file, readFileSync(file).fill(1, readFileSync(file).length - 1));
+        await exportModels(request, terminal, {});
+        assert.match(warnings[0]!, /^vgg: warning: .*step-9.safetensors is unusable: truncated.*; using .*step-8/);
+        assert.match(warnings[1]!, /step-8.safetensors is unusable: checksum mismatch in tensor w; using .*step-7/);
+        assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
+      });
+
+      it('exports neither another step than --step, nor another job', async () => {
+        truncateSync(await putCheckpoint(9, 2, 'uid-b'), 100);
+        const source = '.hayate/volume/checkpoints';
+        await assert.rejects(exportModels({ ...request, source, step: 9 }, terminal, {}), /truncated.*; omit --step/);
+        await assert.rejects(exportModels({ ...request, source }, terminal, {}), /step-9.safetensors is unusable/);
+        assert.deepEqual([written, warnings], [[], []]);
+      });
+
+      it('says so if the job deletes it during the export', async () => {
+        const file = await putCheckpoint(8, elements);
+        const deleting = {
+          ...request,
+          get format() {
+            rmSync(file, { force: true });
+            return undefined;
+          },
+        };
+        await assert.rejects(exportModels(deleting, terminal, {}), /step-8.* was deleted during .*checkpoint.keep/);
+      });
+    });
+
     it('names --output if the directory cannot be created', async () => {
       put('file');
       await assert.rejects(exportModels({ ...request, output: 'file' }, terminal, {}), /or change --output$/);
@@ -124,8 +172,8 @@ describe('hayate export', () => {
   it('searches a checkpoint directory and breaks ties by modification time', () => {
     put('x/1/step-5.safetensors', 100);
     const later = put('x/2/step-5.safetensors', 200);
-    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.file, later);
-    assert.deepEqual(findCheckpoints(later, undefined), [{ job: 'step-5', file: later }]);
+    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.files[0], later);
+    assert.deepEqual(findCheckpoints(later, undefined), [{ job: 'step-5', files: [later] }]);
     assert.throws(() => findCheckpoints(root, 6), /no checkpoint of step 6/);
   });
 
@@ -133,10 +181,10 @@ describe('hayate export', () => {
     put('x/1/best.safetensors', 100);
     const best = put('x/2/best.safetensors', 200);
     const step = put('x/2/step-5.safetensors', 300);
-    assert.equal(findCheckpoints(join(root, 'x'), 'best')[0]?.file, best);
-    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.file, step);
+    assert.equal(findCheckpoints(join(root, 'x'), 'best')[0]?.files[0], best);
+    assert.equal(findCheckpoints(join(root, 'x'), undefined)[0]?.files[0], step);
     assert.equal(
-      selectCheckpoint(['/c/u/2/step-9.safetensors', '/c/u/1/best.safetensors'], 'best'),
+      selectCheckpoints(['/c/u/2/step-9.safetensors', '/c/u/1/best.safetensors'], 'best')[0],
       '/c/u/1/best.safetensors',
     );
     put('y/1/step-5.safetensors');
@@ -145,9 +193,9 @@ describe('hayate export', () => {
 
   it('selects the highest step and then the latest attempt on a cluster', () => {
     const files = ['/c/u/1/step-9.safetensors', '/c/u/2/step-10.safetensors', '/c/u/3/step-10.safetensors', ''];
-    assert.equal(selectCheckpoint(files, undefined), '/c/u/3/step-10.safetensors');
-    assert.equal(selectCheckpoint(files, 9), '/c/u/1/step-9.safetensors');
-    assert.equal(selectCheckpoint(files, 8), undefined);
+    assert.deepEqual(selectCheckpoints(files, undefined), files.slice(0, 3).reverse());
+    assert.deepEqual(selectCheckpoints(files, 9), ['/c/u/1/step-9.safetensors']);
+    assert.deepEqual(selectCheckpoints(files, 8), []);
   });
 
   it('uses a reader pod with the volumes of worker 0, but without its GPUs or command', () => {
@@ -214,7 +262,8 @@ describe('hayate export', () => {
       bytes += output.length;
       return output;
     };
-    const loaded = await loadFromVolume(run, jobWith({ directory: root }), undefined);
+    const { files, load } = await findOnVolume(run, jobWith({ directory: root }), undefined);
+    const loaded = await load(files[0]!);
     assert.ok(bytes < 4000, `${bytes} bytes`);
     await exportModel(root, loaded.model, 'safetensors');
     assert.ok(

@@ -6,14 +6,14 @@ import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
-import { exportModel, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
+import { exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
 import { type CheckpointSelector, type FoundCheckpoint, findCheckpoints, latestRunOf, noBest } from './find.ts';
-import { loadFromVolume, openVolume, selectCheckpoint } from './from-cluster.ts';
+import { findOnVolume, openVolume, selectCheckpoints } from './from-cluster.ts';
 
 /** A local run, checkpoint directory or checkpoint file, or a job name. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
@@ -25,31 +25,85 @@ export async function exportModels(
   env: NodeJS.ProcessEnv,
 ): Promise<number> {
   const selector = request.best ? 'best' : request.step;
-  for await (const { job, step, model } of modelsOf(request, selector, terminal, env)) {
+  for await (const checkpoints of checkpointsOf(request, selector, terminal, env)) {
+    const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
+    // A large checkpoint turns out to be damaged only after some of its files have been written.
+    let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
-      if (request.overwrite) return;
+      if (mayReplace) return;
       const advice = 'add --overwrite to replace them, or choose another directory with --output';
       throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
     };
     const onFile = (name: string) => {
+      mayReplace = true;
       if (/-of-\d+\.safetensors$/.test(name)) terminal.write(`${job}: writing ${name}\n`);
     };
-    const { format, dtype, merge } = request;
-    await exportModel(directory, model, format, { dtype, merge, beforeReplacing, onFile, setting: '--output' });
+    const { step, model } = await withNewestIntact(checkpoints, selector, terminal, ({ model }) => {
+      const { format, dtype, merge } = request;
+      return exportModel(directory, model, format, { dtype, merge, beforeReplacing, onFile, setting: '--output' });
+    });
     const { weights, pretrained } = model.layers;
-    const adapted = pretrained?.adapterConfig && (merge ? 'merged model' : 'LoRA adapter');
+    const adapted = pretrained?.adapterConfig && (request.merge ? 'merged model' : 'LoRA adapter');
     // The Hugging Face format splits fused weights, and omits those of a reference model.
-    const isHuggingFace = pretrained !== undefined && (format ?? 'huggingface') === 'huggingface';
+    const isHuggingFace = pretrained !== undefined && (request.format ?? 'huggingface') === 'huggingface';
     const exported = isHuggingFace ? (adapted ?? 'model') : count(weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;
 }
 
-/** Loads the models of a local run or of a job on a cluster. */
-export async function* modelsOf(request: Source, step: CheckpointSelector, terminal: Terminal, env: NodeJS.ProcessEnv) {
+/** Opens the latest models of a local run or of a job on a cluster. */
+export async function* modelsOf(request: Source, terminal: Terminal, env: NodeJS.ProcessEnv) {
+  for await (const checkpoints of checkpointsOf(request, undefined, terminal, env))
+    yield { job: checkpoints.job, ...(await withNewestIntact(checkpoints, undefined, terminal, async () => {})) };
+}
+
+type Model = Awaited<ReturnType<typeof loadModel>>;
+
+interface Checkpoints extends FoundCheckpoint {
+  load: (file: string) => Promise<Model>;
+  isStored: (file: string) => Promise<boolean>;
+}
+
+/** Passes the newest checkpoint to `use`. If it is damaged, warns and tries the previous one. */
+async function withNewestIntact(
+  checkpoints: Checkpoints,
+  selector: CheckpointSelector,
+  terminal: Terminal,
+  use: (model: Model) => Promise<void>,
+): Promise<Model> {
+  const [file, ...earlier] = checkpoints.files as [string, ...string[]];
+  let model: Model | undefined;
+  try {
+    model = await checkpoints.load(file);
+    await use(model);
+    return model;
+  } catch (error) {
+    if (model !== undefined && !(await checkpoints.isStored(file).catch(() => true))) {
+      const advice = 'suspend the job or raise checkpoint.keep, and export again with --overwrite';
+      throw new CommandError('BadInput', `${file} was deleted during the export; ${advice}`, error);
+    }
+    if (!isDamaged(error)) throw error;
+    if (earlier.length === 0) {
+      if (selector === undefined) throw error;
+      const retry = selector === 'best' ? 'try again if the job has just replaced it, or omit --best' : 'omit --step';
+      const advice = `${retry} to export the newest intact checkpoint`;
+      throw new CommandError('BadInput', `${error.message}; ${advice}`, error);
+    }
+    terminal.writeError(`${checkpoints.job}: warning: ${error.message}; using ${earlier[0]} instead\n`);
+    return await withNewestIntact({ ...checkpoints, files: earlier }, selector, terminal, use);
+  }
+}
+
+/** Those of each job can be read until the generator continues. */
+async function* checkpointsOf(
+  request: Source,
+  step: CheckpointSelector,
+  terminal: Terminal,
+  env: NodeJS.ProcessEnv,
+): AsyncGenerator<Checkpoints> {
   const { source, context, namespace } = request;
   const isNamed = !/[./]/.test(source); // Job names contain no slashes or dots, so a source with either is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
@@ -59,16 +113,16 @@ export async function* modelsOf(request: Source, step: CheckpointSelector, termi
     return;
   }
   const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
-  for (const { job, file } of found) {
-    if (!isNamed || job === source) yield { job, ...(await load(file, step)) };
+  for (const { job, files } of found) {
+    if (!isNamed || job === source) yield { job, ...(await inStorage(files, step)) };
   }
 }
 
-/** @param location a checkpoint file, or the directory of one job in S3 */
-async function load(location: string, step: CheckpointSelector) {
-  if (!isS3Url(location)) return await loadModel(location);
-  const [{ file }] = (await findInS3(location, step)) as [FoundCheckpoint];
-  return await loadModel(file);
+/** @param locations checkpoint files, or the directory of one job in S3 */
+async function inStorage(locations: string[], step: CheckpointSelector): Promise<Omit<Checkpoints, 'job'>> {
+  const [first] = locations as [string];
+  const files = first.endsWith('.safetensors') || !isS3Url(first) ? locations : (await findInS3(first, step))[0]!.files;
+  return { files, load: loadModel, isStored };
 }
 
 function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | undefined) {
@@ -80,7 +134,6 @@ function clusterFor(source: string, env: NodeJS.ProcessEnv, context: string | un
   }
 }
 
-/** Yields one model, whose weights can be read until the generator continues. */
 async function* fromCluster(
   { source, ...request }: Source,
   step: CheckpointSelector,
@@ -101,12 +154,12 @@ async function* fromCluster(
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) {
-      yield await load(`${directory}/${job.metadata.uid}`, step);
+      yield await inStorage([`${directory}/${job.metadata.uid}`], step);
       return;
     }
     const { run, close } = await openVolume(client, kubeconfig, job);
     try {
-      yield await loadFromVolume(run, job, step);
+      yield await findOnVolume(run, job, step);
     } finally {
       await close();
     }
@@ -128,13 +181,13 @@ async function* fromCluster(
  * @throws CommandError if none matches, or StorageError
  */
 async function findInS3(url: string, selector: CheckpointSelector, namespace?: string): Promise<FoundCheckpoint[]> {
-  if (url.endsWith('.safetensors')) return [{ job: basename(url, '.safetensors'), file: url }];
+  if (url.endsWith('.safetensors')) return [{ job: basename(url, '.safetensors'), files: [url] }];
   const jobs = (await jobsAt(url)).filter((job) => namespace === undefined || job.namespace === namespace);
   if (new Set(jobs.map(({ name }) => name)).size < jobs.length)
     throw new CommandError('BadInput', `${url} has jobs with the same name in several namespaces; specify --namespace`);
   const found = jobs.flatMap(({ name, files }) => {
-    const file = selectCheckpoint(files, selector);
-    return file === undefined ? [] : [{ job: name, file }];
+    const selected = selectCheckpoints(files, selector);
+    return selected.length === 0 ? [] : [{ job: name, files: selected }];
   });
   if (found.length > 0) return found;
   if (jobs.length === 0)

@@ -1,5 +1,5 @@
 import { lstatSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs';
-import { basename, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
 import { finalReport } from '@hayate/crds/worker-config.ts';
 import { runDirectory } from '@hayate/local/kubelet/pod-process.ts';
 import { stepOf } from '@hayate/worker/inspect/model.ts';
@@ -9,11 +9,11 @@ import { CommandError } from '../command-error.ts';
 /** A step number, the checkpoint with the best validation metric, or (if undefined) the latest. */
 export type CheckpointSelector = number | 'best' | undefined;
 
-/** A checkpoint file and the display name of its job. */
+/** The selected checkpoint files of a job, and its display name. */
 export interface FoundCheckpoint {
   job: string;
-  /** For a local run that saved to S3, the job's directory there. */
-  file: string;
+  /** The newest first. For a local run that saved to S3, only the job's directory there. */
+  files: string[];
 }
 
 /**
@@ -24,7 +24,7 @@ export interface FoundCheckpoint {
 export function findCheckpoints(source: string, selector: CheckpointSelector): FoundCheckpoint[] {
   const stats = statSync(source, { throwIfNoEntry: false });
   if (stats === undefined) throw new CommandError('BadInput', `no such file or directory: ${source}`);
-  if (stats.isFile()) return [{ job: basename(source, '.safetensors'), file: source }];
+  if (stats.isFile()) return [{ job: basename(source, '.safetensors'), files: [source] }];
   const { work, volume } = runDirectory(source);
   const jobs = namesIn(work).flatMap((namespace) =>
     namesIn(join(work, namespace)).flatMap((job) => {
@@ -37,10 +37,14 @@ export function findCheckpoints(source: string, selector: CheckpointSelector): F
   const all =
     jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: checkpointsBelow(source) }];
   const found = all.flatMap(({ job, url, checkpoints }) => {
-    if (url !== undefined) return [{ job, file: url }];
+    if (url !== undefined) return [{ job, files: [url] }];
     const matching = checkpoints.filter(({ step }) => matchesSelector(step, selector));
-    const newest = matching.toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)[0];
-    return newest === undefined ? [] : [{ job, file: newest.file }];
+    const files = matching
+      .toSorted((a, b) => Number(b.step) - Number(a.step) || b.writtenMs - a.writtenMs)
+      .map(({ file }) => file);
+    // A checkpoint directory may hold several jobs.
+    const jobPathOf = (file: string) => dirname(file).replace(/\/\d+$/, '');
+    return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
   });
   if (found.length > 0) return found;
   if (selector === 'best') throw new CommandError('BadInput', `${source} has ${noBest}`);

@@ -57,35 +57,41 @@ export async function openVolume(
 }
 
 /**
- * Opens the model of the selected checkpoint. Most of a checkpoint is optimizer state, so only the ranges that are used
+ * Finds the selected checkpoints. Most of a checkpoint is optimizer state, so only the ranges that are used
  * are transferred, and nothing is stored on this machine.
  * @throws CommandError, ExecError or StorageError
  */
-export async function loadFromVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
+export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
   const directory = posix.resolve(volumePath, spec.checkpoint.directory, metadata.uid);
-  const files = (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
-  const file = selectCheckpoint(files, selector);
-  if (file === undefined) {
+  const list = async () => (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
+  const all = await list();
+  const files = selectCheckpoints(all, selector);
+  if (files.length === 0) {
     if (selector === 'best') throw new CommandError('BadInput', `job ${metadata.name} has ${noBest}`);
     const which = selector === undefined ? 'no checkpoint' : `no checkpoint of step ${selector}`;
     throw new CommandError('BadInput', `job ${metadata.name} has ${which} in ${directory}`);
   }
-  return await loadRemoteModel(file, {
-    sizeOf: async (path) => (files.includes(path) ? Number(await run(['stat', '-c', '%s', path])) : undefined),
+  const remote: Parameters<typeof loadRemoteModel>[1] = {
+    sizeOf: async (path) => (all.includes(path) ? Number(await run(['stat', '-c', '%s', path])) : undefined),
     read: (path, offset, bytes) =>
       run(['dd', `if=${path}`, 'bs=1M', 'iflag=skip_bytes,count_bytes,fullblock', `skip=${offset}`, `count=${bytes}`]),
-  });
+  };
+  return {
+    files,
+    load: (file: string) => loadRemoteModel(file, remote),
+    isStored: async (file: string) => (await list()).includes(file),
+  };
 }
 
-/** Returns the matching file with the highest step, preferring later attempts, or undefined. */
-export function selectCheckpoint(files: readonly string[], selector: CheckpointSelector): string | undefined {
+/** Returns the matching files, from the highest step and the latest attempt down. */
+export function selectCheckpoints(files: readonly string[], selector: CheckpointSelector): string[] {
   const found = files.flatMap((file) => {
     const attempt = /\/(\d+)\/[^/]+$/.exec(file)?.[1];
     const step = stepOf(file);
     if (attempt === undefined || step === undefined || !matchesSelector(step, selector)) return [];
     return [{ file, attempt: Number(attempt), step }];
   });
-  return found.toSorted((a, b) => Number(b.step) - Number(a.step) || b.attempt - a.attempt)[0]?.file;
+  return found.toSorted((a, b) => Number(b.step) - Number(a.step) || b.attempt - a.attempt).map(({ file }) => file);
 }
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
