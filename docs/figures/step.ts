@@ -6,8 +6,8 @@ import { stepFigure } from '@hayate/worker/model-files/page/step-figure.ts';
 
 const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
 if (checkpoint === undefined) throw new Error('no checkpoint found');
-const { model } = await readModel(checkpoint.file, defaultStorage);
+const { model } = await readModel(checkpoint.files[0]!, defaultStorage);
 const timeline = model.history?.timeline;
 const step = timeline?.steps.at(-1);
-if (timeline === undefined || step === undefined) throw new Error(`${checkpoint.file} has no recorded step`);
+if (timeline === undefined || step === undefined) throw new Error(`${checkpoint.files[0]} has no recorded step`);
 process.stdout.write(`${stepFigure(timeline, step)}\n`);

@@ -6,6 +6,7 @@ import { digestTensors } from './digest.ts';
 import { withFile } from './file.ts';
 import { encodeCheckpoint, type ShardFile, shardDigest, shardedDigest, shardFilePattern } from './format.ts';
 import { replicated, sharded } from './shards.ts';
+import { drainConcurrently } from './tasks/pool.ts';
 import { readLayout } from './tensor-file.ts';
 
 /** A rank's view of the ranks that save a sharded state together. */
@@ -71,6 +72,9 @@ export function entryDigests(
 /** A file with which ranks find out at startup whether they share a volume. */
 export const probeName = 'probe';
 
+/** There is a file for each rank, and a save waits for their removal, also within the grace period of a preemption. */
+const concurrentRemovals = 16;
+
 /**
  * Removes the shard files of a directory that no index refers to: those of removed checkpoints, of replaced best models
  * and of interrupted saves. No rank may be writing shards to it meanwhile.
@@ -90,5 +94,7 @@ export async function removeOrphans(directory: string, storage: Storage): Promis
     const layout = await withFile(joinLocation(directory, index), storage, readLayout);
     for (const { name } of (layout.ok && layout.value.shards) || []) orphans.delete(name);
   }
-  for (const name of orphans) await storage.remove(joinLocation(directory, name));
+  await drainConcurrently([...orphans], concurrentRemovals, async (queue) => {
+    for (const name of queue) await storage.remove(joinLocation(directory, name));
+  });
 }

@@ -52,15 +52,20 @@ export function openTensors(
     const blocks = async (range: ElementRange) => {
       const label = `tensor ${name}`;
       if (offset !== undefined) return split({ ...rangeOf({ shape }), file, offset, sha256, label }, range);
-      const parts = shardsOverlapping(shape, shards.length, range).map(async (index) => {
+      const blocksOf = async (index: number) => {
         const [shard, held] = [shards[index]!, rangeOf({ shape, shard: { index, count: shards.length } })];
         opened[index] ??= openShard(joinLocation(file.path, '..', shard.name), shard, storage);
         const part = (await opened[index]).get(name);
         if (part?.offset === undefined || elementsOf(part.shape) !== held.end - held.first)
           throw new CorruptError(`shard ${shard.name} lacks ${label}`);
         return split({ ...part, ...held, offset: part.offset, label: `${label} of shard ${shard.name}` }, range);
+      };
+      // An export opens all shards, and for hayate export from a volume each request is a process in a small pod.
+      const parts: Block[][] = [];
+      await drainConcurrently(shardsOverlapping(shape, shards.length, range), concurrentReads, async (queue) => {
+        for (const index of queue) parts[index] = await blocksOf(index);
       });
-      return (await Promise.all(parts)).flat();
+      return parts.flat();
     };
     const count = offset === undefined ? shards.length : 1;
     const ranges = () =>

@@ -21,6 +21,15 @@ describe('the checkpoint watchdog', () => {
   });
 
   it('allows more time for a larger model', () => {
-    assert.deepEqual([overdueAfterMs(120, 0), overdueAfterMs(120, 1e8)], [30_000, 90_000]);
+    assert.deepEqual(
+      [overdueAfterMs(120, undefined), overdueAfterMs(120, { parameters: 1e8, layout: { tensors: [] } })],
+      [30_000, 90_000],
+    );
+  });
+
+  it('allows time for the frozen weights, which the first checkpoint of a LoRA job includes', () => {
+    const frozen = [{ name: 'base', shape: [8e9], shard: { index: 0, count: 8 } }];
+    const built = { parameters: 0, layout: { tensors: [], frozen } };
+    assert.deepEqual([overdueAfterMs(120, built, true), overdueAfterMs(120, built, false)], [1_630_000, 30_000]);
   });
 });

@@ -176,6 +176,27 @@ describe('checkpoints of a sharded state', function () {
     );
   });
 
+  it('are opened and pruned with several requests at a time, but not with one for each rank', async () => {
+    const [active, most] = [
+      { stat: 0, remove: 0 },
+      { stat: 0, remove: 0 },
+    ];
+    const counted = async <T>(kind: keyof typeof active, request: Promise<T>) => {
+      most[kind] = Math.max(most[kind], ++active[kind]);
+      return await request.finally(() => active[kind]--);
+    };
+    const storage: Storage = {
+      ...defaultStorage,
+      stat: (file) => counted('stat', defaultStorage.stat(file)),
+      remove: (file) => counted('remove', defaultStorage.remove(file)),
+    };
+    const { save } = await openSavers(buffers(layoutOf(64), 32), { storage, keep: 1 });
+    await save(1);
+    await save(2);
+    await readModel(files('step-2.safetensors')[0]!, storage);
+    assert.deepEqual([most, files('step-1*')], [{ stat: 8, remove: 16 }, []]);
+  });
+
   it('name a missing, truncated, corrupt or foreign shard, and fall back to the previous checkpoint', async () => {
     const layout = layoutOf(20);
     const { save } = await openSavers(buffers(layout, 3));

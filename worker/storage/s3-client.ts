@@ -35,14 +35,17 @@ export class S3Requests {
   /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
   async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
     const { timeoutMs, onRetry } = this.#options;
-    this.#client ??= createClient(this.#config);
-    const s3 = await this.#client;
     const timed: RequestAttempt['timed'] = (step) => withDeadline(step, timeoutMs);
     const attempt = async () => {
+      this.#client ??= createClient(this.#config);
+      const s3 = await this.#client;
       const abort = new AbortController();
       const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
-        throw new S3Error(error, this.#hadCredentials);
+        const failure = new S3Error(error, this.#hadCredentials);
+        // A client never reads a credentials file again, although a sidecar or the kubelet may have renewed it.
+        if (failure.mayHaveExpired) this.#client = undefined;
+        throw failure;
       });
       this.#hadCredentials = true;
       return result;
@@ -58,7 +61,9 @@ export class S3Requests {
 async function createClient(overrides: S3ClientConfig): Promise<S3> {
   const sdk = await import('@aws-sdk/client-s3');
   const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
-  const config: S3ClientConfig = {
+  const config: S3ClientConfig & { ignoreCache: true } = {
+    // Otherwise all clients of a process get the first content of the credentials file.
+    ignoreCache: true,
     // The SDK's retries end after a few seconds and do not cover a response body.
     maxAttempts: 1,
     requestHandler: await createHandler(),
@@ -93,14 +98,22 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
 const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
-/** CompleteMultipartUpload may report a server error with status 200. */
-const transientNames = new Set(['RequestTimeout', 'RequestTimeTooSkewed', 'ExpiredToken', 'InternalError', 'SlowDown']);
+/** CompleteMultipartUpload may report a server error with status 200. The last two are errors of STS. */
+const transientNames = new Set([
+  'RequestTimeout',
+  'RequestTimeTooSkewed',
+  'InternalError',
+  'SlowDown',
+  'Throttling',
+  'IDPCommunicationErrorException',
+]);
 
 /** A failed S3 request. `code` is an errno code if one applies, and otherwise the S3 error code. */
 export class S3Error extends Error {
   override readonly name = 'S3Error';
   readonly code: string;
   readonly isTransient: boolean;
+  readonly mayHaveExpired: boolean;
 
   /** @param hadCredentials an earlier request succeeded, so missing credentials mean that a refresh failed */
   constructor(cause: unknown, hadCredentials: boolean) {
@@ -115,7 +128,10 @@ export class S3Error extends Error {
     const isNetworkError =
       !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
-    this.isTransient = isNetworkError || isServerError || (hadCredentials && name === 'CredentialsProviderError');
+    // The response to HEAD has no body that could name the error.
+    this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
+    const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
+    this.isTransient = isNetworkError || isServerError || isRefreshError;
     this.code = isMisconfigured ? 'NetworkSettings' : (errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name);
   }
 }

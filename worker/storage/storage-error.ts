@@ -71,6 +71,8 @@ function s3Advice(code: string | undefined): string {
       return 'see the guide to company networks';
     case 'NoSuchBucket':
       return 'create the bucket, or correct the URL';
+    case 'ExpiredToken':
+      return 'renew the credentials; a long job needs a service account, or a credentials file that is kept up to date';
     case 'CredentialsProviderError':
     case 'EACCES':
       return 'provide credentials for the bucket, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or by a service account';

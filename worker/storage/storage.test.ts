@@ -1,15 +1,20 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomBytes, randomUUID } from 'node:crypto';
-import { globSync, mkdtempSync, rmSync, truncateSync } from 'node:fs';
+import { once } from 'node:events';
+import { globSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { systemCalls } from './file-system.ts';
 import { joinLocation } from './location.ts';
 import { S3Storage } from './s3.ts';
+import { S3Error } from './s3-client.ts';
 import { partBytes } from './s3-upload.ts';
 import type { Storage } from './storage.ts';
+import { storageError } from './storage-error.ts';
 import { errno, faultyDisk } from './testing/faulty-disk.ts';
 import { type S3Server, startS3Server } from './testing/s3-server.ts';
 
@@ -144,6 +149,58 @@ describe('file system storage', () => {
     const loaded = execFileSync(process.execPath, ['-e', script], { cwd: import.meta.dirname, encoding: 'utf8' });
     assert.match(loaded, /s3-client\.ts/);
     assert.doesNotMatch(loaded, /@aws-sdk/);
+  });
+});
+
+describe('temporary S3 credentials @integration', function () {
+  this.timeout(60_000);
+  let [directory, validKey] = ['', ''];
+  const server = createServer((request, response) => {
+    const isValid = request.headers.authorization?.includes(`Credential=${validKey}/`);
+    response.writeHead(isValid ? 200 : 400).end(isValid ? '' : '<Error><Code>ExpiredToken</Code></Error>');
+  });
+  const store = (key: string) =>
+    writeFileSync(`${directory}/credentials`, `[job]\naws_access_key_id=${key}\naws_secret_access_key=secret\n`);
+  const open = (more = {}) => {
+    const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const config = { endpoint, region: 'us-east-1', profile: 'job', filepath: `${directory}/credentials`, ...more };
+    return new S3Storage({ timeoutMs: () => 20_000 }, config);
+  };
+  before(async () => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-credentials-'));
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+  });
+  after(() => {
+    server.close();
+    rmSync(directory, { recursive: true });
+  });
+
+  it('are read again from their file once they have expired, also for a response without a body', async () => {
+    storage = open();
+    for (const [key, request] of [
+      ['first', () => storage.write('s3://bucket/f', [])],
+      ['second', () => storage.write('s3://bucket/f', [])],
+      ['third', () => storage.stat('s3://bucket/f')],
+    ] as const) {
+      validKey = key;
+      store(key);
+      await request();
+    }
+  });
+
+  it('are named as the cause if nothing renews them', () => {
+    const error = new S3Error({ name: 'ExpiredToken', $metadata: { httpStatusCode: 400 } }, true);
+    assert.match(storageError('s3://bucket', 'write', error).message, /ExpiredToken.*; renew the credentials/);
+  });
+
+  it('are requested again if STS throttles the ranks of a starting job', async () => {
+    let failures = 1;
+    const credentials = async () => {
+      if (failures-- > 0) throw Object.assign(new Error('Rate exceeded'), { name: 'Throttling', $fault: 'client' });
+      return { accessKeyId: validKey, secretAccessKey: 'secret' };
+    };
+    validKey = 'assumed';
+    await open({ credentials }).write('s3://bucket/f', []);
   });
 });
 

@@ -36,8 +36,9 @@ HayateJobStalled: |-
   Do not delete a pod instead. That counts as a failure, so a job with no restarts left would become `Failed`.
 HayateCheckpointOverdue: |-
   **Meaning.** The job's `CheckpointOverdue` condition has been true for two minutes. A checkpoint is overdue if its write
-  fails, or takes longer than a quarter of `checkpoint.timeoutSeconds` plus 0.6 s per million parameters. Only a written
-  checkpoint clears the condition. Until then, a restart loses all steps since `status.checkpoint.step`.
+  fails, or takes longer than a quarter of `checkpoint.timeoutSeconds` plus 0.6 s per million parameters. The first one
+  also gets 0.2 s per million frozen parameters. Only a written checkpoint clears the condition. Until then, a restart
+  loses all steps since `status.checkpoint.step`.
 
   **Diagnosis.** The log of worker 0 names the location and the error. If the job has restarted, so does
   `status.failures`.

@@ -156,7 +156,7 @@ describe('hayate export', () => {
           ...request,
           get format() {
             rmSync(file, { force: true });
-            return undefined;
+            return 'safetensors' as const;
           },
         };
         await assert.rejects(exportModels(deleting, terminal, {}), /step-8.* was deleted during .*checkpoint.keep/);
