@@ -27,6 +27,22 @@ describe('hayate validate', () => {
     );
     assert.match(output, /warning: a cluster rejects this job unless .*memory.sharding: Full .* s3:\/\/ URL/);
   });
+
+  it('checks a built-in program without its Secret, and blames that if it fails @integration', async () => {
+    const outputOf = async (parameters: object) => {
+      const containers = [{ name: 'worker', envFrom: [{ secretRef: { name: 's3' } }] }];
+      const training = { program: { builtin: 'mnist' }, parameters, globalBatchSize: 2, steps: 1 };
+      const spec = { workers: { replicas: 1, template: { spec: { containers } } }, training };
+      const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'a' }, spec };
+      const manifests = readManifests([{ path: 'job.json', text: JSON.stringify(job) }], () => true);
+      let output = '';
+      const terminal = { write: (line: string) => void (output += line) } as Terminal;
+      assert.equal(await validate(manifests, terminal, new AbortController().signal), 0);
+      return output;
+    };
+    assert.match(await outputOf({}), /a is valid; it was checked without Secret s3, which is not in these files\n$/);
+    assert.match(await outputOf({ typo: 1 }), /not checked: it needs Secret s3.*\n {2}warning: without it: .*typo/);
+  });
 });
 
 describe('dryRunJob @integration', () => {
@@ -63,6 +79,25 @@ describe('dryRunJob @integration', () => {
     const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
     assert.match(result.ok ? '' : result.problem, /cannot be loaded: OTHER /);
     rmSync(directory, { recursive: true });
+  });
+
+  it('accepts sample weights for a built-in loss', async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
+    const program = `const one = Float32Array.of(1);
+      export default {
+        model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1 })] }),
+        loss: 'mse',
+        optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+        data: () => [{ x: one, y: one, sampleWeight: one }],
+      };`;
+    writeFileSync(join(directory, 'train.mjs'), program);
+    const training = { program: { module: './train.mjs' }, globalBatchSize: 1, steps: 1 };
+    const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'weights' } };
+    const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
+    const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
+    const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
+    rmSync(directory, { recursive: true });
+    assert.deepEqual(result.ok ? result.skipped : result.problem, []);
   });
 
   it('converts epochs to steps if the dataset size is known', async () => {

@@ -17,19 +17,25 @@ export async function validate(
   let status = 0;
   for (const job of jobs) {
     const unchecked = whyUnchecked(job, configuration);
-    const options = { checksInputs: true };
-    const result = unchecked === undefined ? await dryRunJob(job, configuration, options, signal) : undefined;
-    if (result?.ok === false) {
-      terminal.writeError(`${result.problem}\n`);
+    // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
+    const isTried = unchecked === undefined || job.object.spec.training.program.builtin !== undefined;
+    const tried = isTried ? await dryRunJob(job, configuration, { checksInputs: true }, signal) : undefined;
+    if (tried?.ok === false && unchecked === undefined) {
+      terminal.writeError(`${tried.problem}\n`);
       status = 2;
     } else {
-      const but = unchecked === undefined ? (result?.skipped ?? []) : [`its program was not checked: ${unchecked}`];
+      const result = tried?.ok ? tried : undefined;
+      const missing = missingConfiguration(job, configuration).map(
+        (name) => `it was checked without ${name}, which is not in these files`,
+      );
+      const but = result ? [...missing, ...result.skipped] : [`its program was not checked: ${unchecked}`];
       const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
       const data = result?.data ?? [];
       messages.push(...data.map(({ message }) => message));
       if (data[0] !== undefined) messages.push(`a sample, with its trained tokens in ⟦ ⟧: ${data[0].sample}`);
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       warnings.push(...clusterWarnings(job));
+      if (tried?.ok === false) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
     }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
+import { captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { Batch, BatchData as Dataset } from '../program/define.ts';
+import type { Batch, BatchData as Dataset, TrainingProgram } from '../program/define.ts';
 import { batchesOf, feedSpecs, feedsOf } from './batch.ts';
 import { batchesOfSamples } from './samples.ts';
 
@@ -128,5 +129,26 @@ describe('targets of a multi-output model', () => {
       () => feedsOf(indexed, { x, y: [x, x, x] }, 'batch'),
       /list of 3, but the losses need \[box, label\]/,
     );
+  });
+});
+
+describe('the labels of a sigmoid cross-entropy', () => {
+  async function feed(y: Float32Array, more: Partial<Batch> = {}) {
+    const batch = { x: new Float32Array(2), y, ...more };
+    const program: TrainingProgram = {
+      model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1, activation: 'sigmoid' })] }),
+      loss: 'binaryCrossentropy',
+      optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+      data: () => [batch],
+    };
+    const { graph } = await captureTraining({ program, parameters: {}, batchSize: 2, seed: 1, example: batch });
+    return feedsOf(feedSpecs(graph), batch, 'the batch');
+  }
+
+  it('cannot be other classes than 0 and 1, unless a weight may hide them', async () => {
+    await assert.rejects(feed(Float32Array.of(1, 2)), /y has 2, but .* from 0 to 1.*sparseSoftmaxCrossEntropy/);
+    await assert.rejects(feed(Float32Array.of(-1, 1)), /y has -1/);
+    await feed(Float32Array.of(0.3, 1.0001));
+    await feed(Float32Array.of(-1, 1), { sampleWeight: Float32Array.of(0, 1) });
   });
 });

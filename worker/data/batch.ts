@@ -48,7 +48,7 @@ function notBatches(part: string, dataset: unknown): ProgramError {
 
 /** Describes one tensor that a graph reads from each batch. */
 export interface FeedSpec
-  extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing'>,
+  extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing' | 'isProbability'>,
     Pick<Value, 'shape' | 'dtype'> {
   /** Number of classes, if this feed holds the class indices for a built-in loss. */
   classes: number | undefined;
@@ -128,6 +128,12 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
   if (data.length !== elements) {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
+  }
+  // Scaled values may exceed the range a little. The labels of other classes make the loss unbounded.
+  const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
+  if (outside !== undefined) {
+    const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';
+    return [`${name} has ${outside}, but a sigmoid cross-entropy needs labels from 0 to 1; ${advice}`];
   }
   if (classes === undefined) {
     const broken =

@@ -108,6 +108,8 @@ export interface Feed {
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
+  /** Set for the labels of a sigmoid cross-entropy, unless a mask or a weight may hide invalid ones. */
+  isProbability?: true;
   /** Set for indices, such as token ids: the rows of the smallest table that they index. */
   numEmbeddings?: number;
 }

@@ -37,10 +37,10 @@ export interface InputCheckRequest {
   onRunning: (part: string | undefined) => void;
 }
 
-/** Checks a program's first batch, that its data is finite, and its initial weights. Throws if one is invalid. */
+/** Checks a program's first batches, that its data is finite, and its initial weights. Throws if one is invalid. */
 export async function checkInputs(
   request: InputCheckRequest,
-  training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model'>,
+  training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model' | 'validation'>,
 ): Promise<InputCheck> {
   const { program, context, data, onRunning } = request;
   let summaries: readonly DataSummary[] = [];
@@ -52,6 +52,12 @@ export async function checkInputs(
     await opened.training(specs, { ...context, steps: 1 }).next();
     summaries = opened.summaries;
     nonFinite = await opened.findNonFinite(specs, () => performance.now());
+    if (training.validation === undefined) return;
+    const batches = opened.validationData(feedSpecs(training.validation.evaluation.graph), context);
+    const { done } = await batches.next();
+    await batches.return();
+    if (done) throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
+    summaries = opened.summaries;
   });
   // A loss function may mask such values, as it does missing labels.
   if (nonFinite !== undefined && !request.skipsSteps && !needsExample(program.loss))

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
@@ -41,6 +41,20 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       const { skipped } = await dryRun(builtin, model, {}, {}, { checksInputs: true });
       assert.match(skipped.join(), /^its data was not checked: ENOENT/);
     });
+
+  it('checks and counts the validation data too', async () => {
+    const write = (name: string, labels: number[]) => {
+      writeFileSync(join(folder, name), labels.map((label) => JSON.stringify({ text: 'a', label })).join('\n'));
+      return join(folder, name);
+    };
+    const validate = (labels: number[]) => {
+      const files = { data: write('a.jsonl', [0, 1]), validationData: write('b.jsonl', labels) };
+      return dryRun('text-classification', 'bert', files, {}, { checksInputs: true });
+    };
+    assert.match((await validate([0, 1, 1])).data![1]!.message, /^validation data: 3 rows/);
+    await assert.rejects(validate([0, 2]), /label of the validation data has '2'/);
+    await assert.rejects(validate([-1, -1]), /all rows of the validation data have the label -1/);
+  });
 
   it('tells a glob in a missing directory from one that matches nothing', async () => {
     const validate = (glob: string) => dryRun('dpo', 'qwen3', { data: join(folder, glob) }, {}, { checksInputs: true });

@@ -91,7 +91,9 @@ async function predictOn(
       startStep: 0,
       startSample: 0,
     };
-    const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
+    // Batches can only be checked against the graph that the workers trace, which depends on the first one.
+    const needsData =
+      checksInputs || needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
     if (needsData) onRunning('data');
     const data = needsData ? await dataOf(loaded, context) : undefined;
     onRunning(undefined);

@@ -42,6 +42,20 @@ describe('csvDataset', () => {
     ]);
   });
 
+  it('takes 1.0 for the category 1', async () => {
+    const dataset = await read('1,1.0,0.0\n1,1,0\n1,2.0,1\n', {
+      categorical: ['city'],
+      target: 'price',
+      targetType: 'class',
+    });
+    assert.deepEqual(dataset.classes, ['0', '1']);
+    assert.deepEqual(await samplesOf(dataset), [
+      [1, 0, 0],
+      [1, 0, 0],
+      [0, 1, 1],
+    ]);
+  });
+
   it('keeps its classes and its encoding when it is split', async () => {
     const dataset = await read(two, { numeric: ['area'], target: 'city', targetType: 'class' });
     assert.deepEqual(await samplesOf(dataset), [

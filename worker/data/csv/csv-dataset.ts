@@ -4,6 +4,7 @@ import { mustBe, optionProblems, options } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { type DataFiles, openFiles } from '../shards/files.ts';
+import { normalizedLabel } from '../text/documents.ts';
 import { readRows } from '../text/rows.ts';
 import {
   type CategoricalColumn,
@@ -124,7 +125,7 @@ function fit(
     return { name, mean, std: isConstant ? 1 : Math.sqrt(variance), fillsMissing };
   };
   const listed = (name: string): CategoricalColumn => {
-    const categories = [...new Set(mapRows((row) => textIn(row, name)))].sort();
+    const categories = [...new Set(mapRows((row) => normalizedLabel(textIn(row, name))))].sort();
     if (categories.length <= maxCategories) return { name, categories };
     throw invalid(`supports ${maxCategories} categories, but ${name} has ${categories.length}: ${textOf(categories)}`);
   };

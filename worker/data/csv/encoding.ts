@@ -1,5 +1,6 @@
 import { isRecord } from '../../program/options.ts';
 import { textOf } from '../../program/program-error.ts';
+import { normalizedLabel } from '../text/documents.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
 export interface NumericColumn {
@@ -57,7 +58,7 @@ export function textIn(row: Cells, name: string): string {
 export function encodeCell(row: Cells, column: Column): number {
   const { name } = column;
   if ('categories' in column) {
-    const index = column.categories.indexOf(textIn(row, name));
+    const index = column.categories.indexOf(normalizedLabel(textIn(row, name)));
     if (index >= 0) return index;
     const known = textOf(column.categories);
     throw new TypeError(`column ${name} has ${textOf(row[name])}, but the training data has only ${known}`);

@@ -68,8 +68,13 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
       typeof settings.fn === 'function'
         ? targetForData(feed.name, data, samples, [shape])
         : targetForLoss(settings.fn, shape);
+    const isProbability = settings.fn === 'sigmoidCrossEntropy' && shape.length <= 2 && weight.length === 0;
     if (settings.fn !== 'sparseSoftmaxCrossEntropy')
-      return { ...settings, output, y: targets.push({ ...feed, ...like }) - 1 };
+      return {
+        ...settings,
+        output,
+        y: targets.push({ ...feed, ...like, ...(isProbability && { isProbability }) }) - 1,
+      };
     // With one label per sample there is no padding, so a classifier all-reduces counts only if it opts in.
     const ignoreIndex = settings.ignoreIndex ?? (shape.length > 2 ? defaultIgnoreIndex : undefined);
     const y = targets.push({ ...feed, ...like, labels: { classes: shape.at(-1) as number, ignoreIndex } }) - 1;

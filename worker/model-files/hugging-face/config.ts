@@ -57,6 +57,11 @@ export interface ParsedConfig {
 export function parseConfig(name: string, json: Json): ParsedConfig {
   const architecture = architectures.get(json['model_type']);
   if (architecture === undefined) {
+    if ('vision_config' in json)
+      throw modelError(
+        name,
+        'it has a vision encoder, which is not supported; use a text-only model, such as Gemma 3 1B',
+      );
     const supported = [...architectures.keys()].join(', ');
     throw modelError(
       name,

@@ -155,6 +155,10 @@ describe('fromConfig', () => {
     }
   });
 
+  it('says that a model with a vision encoder is not supported', () => {
+    assert.throws(() => fromConfig({ model_type: 'gemma3', vision_config: {} }), /vision encoder.*text-only/);
+  });
+
   it('says to merge a LoRA adapter that is given as the model', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'hayate-adapter-'));
     try {
