@@ -310,15 +310,12 @@ export class Telemetry {
   /** Marks the checkpoint of `step` as overdue if `write` is late or fails. */
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
-    return watchWrite(
-      write,
-      overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined),
-      () => {
-        if (this.#run.overdueCheckpointStep !== undefined) return;
-        this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
-        this.#run = { ...this.#run, overdueCheckpointStep: step };
-      },
-    );
+    const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);
+    return watchWrite(write, limitMs, () => {
+      if (this.#run.overdueCheckpointStep !== undefined) return;
+      this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
+      this.#run = { ...this.#run, overdueCheckpointStep: step };
+    });
   }
 
   saved(step: number): void {
