@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
-import { dataScope } from '../../../data/scope.ts';
 import { HttpFile, isTransientStatus, rateLimitMs } from '../../../data/shards/http.ts';
 import { hubAccess, isCommit } from '../../../data/shards/hub.ts';
 import { DataUnavailableError } from '../../../errors/data-unavailable.ts';
@@ -103,7 +102,8 @@ export class HubClient {
       abort.abort();
     }
     if (waitMs > 0) {
-      dataScope().warn(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
+      // A model is also opened outside of `data`, and the console reaches the terminal from every thread.
+      console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
       await sleep(waitMs);
       return await this.#get(route, revision, schema, retries - 1);
     }
