@@ -18,7 +18,9 @@ import { type CheckpointSelector, matchesSelector, noBest } from './find.ts';
 
 const startSeconds = 120;
 const readerLifetimeSeconds = 24 * 3600;
-/** A large export takes hours, but the reader of a killed CLI must release the volume. It exits after 30 idle minutes. */
+/**
+ * A large export takes hours, but the reader of a killed CLI must release the volume. It exits after 30 idle minutes.
+ */
 const untilIdle =
   'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
 /** Fallback image if the job sets none and its pods are gone. Only the operator knows the default worker image. */
