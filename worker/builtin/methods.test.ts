@@ -58,8 +58,13 @@ describe('fine-tuning methods', function () {
 
   // Each letter is one token.
   for (const [name, model, row, expected] of [
-    ['dpo', 'llama3', (text: string) => ({ prompt: 'a', chosen: 'b', rejected: text }), '24 tokens, 45.8 %'],
-    ['text-classification', 'bert', (text: string) => ({ text, label: text.length }), '24 tokens, 58.3 %'],
+    ['dpo', 'llama3', (text: string) => ({ prompt: 'a', chosen: 'b', rejected: text }), '24 tokens, 45.8 % padding'],
+    [
+      'text-classification',
+      'bert',
+      (text: string) => ({ text, label: text.length }),
+      '24 tokens, 58.3 % padding; 2 classes: "2" (1), "18" (1)',
+    ],
   ] as const)
     it(`${name} takes its default length from the longest row, and reports its padding`, async () => {
       const scope = createScope();
@@ -68,7 +73,7 @@ describe('fine-tuning methods', function () {
       });
       await withScope(scope, dataset);
       const { message } = [...scope.summaries.values()][0]!;
-      assert.ok(message.includes(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected} padding`), message);
+      assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected}`), message);
     });
 
   describe('dpo', () => {
