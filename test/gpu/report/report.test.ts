@@ -73,6 +73,15 @@ describe('a run of gpu-report @linux', () => {
     });
   });
 
+  it('does not pass an item with a skipped test, and runs it again', async () => {
+    const passing = `console.log('${JSON.stringify(['pass', { title: 't', fullTitle: 's t' }])}')`;
+    const report = reportOf();
+    await run([task('a', `${passing}; console.log('  skipped: no root')`, 50, 'tests')], report);
+    assert.partialDeepStrictEqual(report.items, { a: { status: 'partly skipped', reason: 'no root' } });
+    await run([task('a', passing, 50, 'tests')], report);
+    assert.deepEqual(statuses(), ['a passed']);
+  });
+
   it('does not record the item that it interrupts, and leaves no process of it', async () => {
     const interrupt = new AbortController();
     const running = run([measuring('a'), hanging('b'), measuring('c')], reportOf(), interrupt.signal);

@@ -7,7 +7,7 @@ export const root = path.resolve(import.meta.dirname, '../../..');
 export const resultsDirectory = 'test/gpu/results';
 
 const outcome = z.object({
-  status: z.enum(['passed', 'failed', 'timed out', 'skipped']),
+  status: z.enum(['passed', 'partly skipped', 'failed', 'timed out', 'skipped']),
   seconds: z.number().optional(),
   /** Why it did not pass. */
   reason: z.string().optional(),

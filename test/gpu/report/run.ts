@@ -26,7 +26,7 @@ export interface RunOptions {
   log: (line: string) => void;
 }
 
-/** Runs the tasks that `report` lacks or has skipped, and saves it after each. */
+/** Runs the tasks that `report` lacks or has skipped, even in part, and saves it after each. */
 export async function runTasks(tasks: readonly Task[], report: Report, options: RunOptions): Promise<void> {
   const { file, jobs, signal, isCurrent = () => true, log } = options;
   const record = (name: string, outcome: Outcome) => {
@@ -37,7 +37,7 @@ export async function runTasks(tasks: readonly Task[], report: Report, options: 
   };
   const running = new Set<Promise<void>>();
   for (const task of tasks) {
-    if ((report.items[task.name]?.status ?? 'skipped') !== 'skipped') continue;
+    if (!(report.items[task.name]?.status ?? 'skipped').endsWith('skipped')) continue;
     if ('skipped' in task) {
       if (!signal.aborted) record(task.name, { status: 'skipped', reason: task.skipped });
       continue;
@@ -124,5 +124,5 @@ function outcomeOf({ kind, args }: Runnable, succeeded: boolean | undefined, out
   if (!succeeded) return { status, reason: failed.length > 0 ? failed.join('; ') : ending, tests };
   const skips = lines.flatMap((line) => /^ +skipped: (.*)/.exec(line)?.[1] ?? []).join('; ');
   if (events.length === 0) return { status: 'skipped', reason: skips || 'it has no tests for this device' };
-  return { status, tests, ...(skips !== '' && { reason: `some tests were skipped: ${skips}` }) };
+  return skips === '' ? { status, tests } : { status: 'partly skipped', reason: skips, tests };
 }
