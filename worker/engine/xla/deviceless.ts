@@ -72,12 +72,12 @@ export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeC
 function targetConfig(gpu: GpuModel): string {
   const [major, minor] = gpu.computeCapability.toFixed(1).split('.');
   const sharedKib = gpu.computeCapability === 8 ? 164 : major === '9' || major === '10' ? 228 : 100;
-  const lanes = gpu.computeCapability === 8 ? 64 : 128;
+  const fp32CoresPerSm = gpu.computeCapability === 8 ? 64 : 128;
   const device = {
     cuda_compute_capability: `{ major: ${major} minor: ${minor} }`,
     core_count: gpu.multiprocessors,
-    fpus_per_core: lanes,
-    clock_rate_ghz: gpu.flopsPerSecond.float32 / (2e9 * lanes * gpu.multiprocessors),
+    fpus_per_core: fp32CoresPerSm,
+    clock_rate_ghz: gpu.flopsPerSecond.float32 / (2e9 * fp32CoresPerSm * gpu.multiprocessors),
     device_memory_size: gpu.memoryBytes,
     memory_bandwidth: gpu.memoryBytesPerSecond,
     // That of an A100, the smallest. It only weighs fusions against each other.
