@@ -6,6 +6,7 @@ import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
 import { chooseEngine } from './engine/choose-engine.ts';
+import { reportCrashes } from './engine/install/xla/load.ts';
 import { isInstalled } from './engine/install/xla/paths.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
@@ -83,6 +84,7 @@ if (!parsed.ok || !choice.ok) {
       `the operator has version ${parsed.config.version}; this worker does not know these fields and ignores them: ${parsed.ignored.join(', ')}`,
     );
   }
+  if (environment.terminationLog !== undefined) reportCrashes(environment.terminationLog, rank, process.env);
   const open = new AsyncDisposableStack();
   if (settings.device === 'gpu') bindToNumaNode(process.env, log);
   const usesNccl = settings.device === 'gpu' && parsed.config.worldSize > 1;

@@ -30,6 +30,8 @@ export interface XlaAddon {
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;
+  /** See xla/addon/crash_report.h. */
+  reportCrashes(terminationLog: string, rank: number): void;
 }
 
 /** See xla/addon/pjrt/client.h. Marks and memory statistics exist only on a GPU. */

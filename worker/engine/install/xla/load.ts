@@ -64,6 +64,16 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   }
 }
 
+/** Makes a crash in native code write its stack trace to the termination log. Without the addon, it does nothing. */
+export function reportCrashes(terminationLog: string, rank: number, env: NodeJS.ProcessEnv): void {
+  try {
+    loadXlaAddon(xlaPaths(env, 'cpu').addon, '').reportCrashes(terminationLog, rank);
+  } catch (error) {
+    // The XLA engine reports this itself, and the others run without the addon.
+    if (!(error instanceof EngineError)) throw error;
+  }
+}
+
 const loaded = new Map<string, XlaAddon>();
 
 function loadXlaAddon(file: string, installCommand: string): XlaAddon {

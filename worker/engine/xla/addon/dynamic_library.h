@@ -16,14 +16,9 @@ class DynamicLibrary {
     if (library_ == nullptr) throw Failure(Code::kFailedPrecondition, what + " cannot be loaded: " + dlerror());
   }
 
-  // Sets `function` to null if the symbol is missing.
-  template <typename F>
-  void FindOptional(const char* name, F* function) const {
-    *function = reinterpret_cast<F>(dlsym(library_, name));
-  }
   template <typename F>
   void Find(const char* name, F* function) const {
-    FindOptional(name, function);
+    *function = reinterpret_cast<F>(dlsym(library_, name));
     if (*function == nullptr) throw Failure(Code::kFailedPrecondition, what_ + " lacks " + name);
   }
 

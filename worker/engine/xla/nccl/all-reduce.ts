@@ -60,7 +60,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     const { addon, cuda } = this.#client.plugin;
     // NVLink SHARP does not reduce in a fixed order (NVIDIA/nccl#1497).
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
-    // Concurrent communicators cannot deadlock if their kernels start in launch order (NCCL 2.26 and later).
+    // Concurrent communicators cannot deadlock if their kernels start in launch order.
     if (ranksPerPod > 0) addon.setEnvironment('NCCL_LAUNCH_ORDER_IMPLICIT', '1');
     const { cancelled, timeoutMs } = watch;
     this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, ranksPerPod));

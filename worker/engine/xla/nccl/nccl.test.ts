@@ -51,13 +51,13 @@ describe('the installed NCCL @gpu', function () {
     const directory = mkdtempSync(path.join(tmpdir(), 'hayate-nccl-'));
     try {
       const source = path.join(directory, 'old.cc');
-      writeFileSync(source, 'extern "C" int ncclGetVersion(int* version) { *version = 21403; return 0; }');
+      writeFileSync(source, 'extern "C" int ncclGetVersion(int* version) { *version = 22501; return 0; }');
       await runCommand('g++', ['-shared', '-fPIC', source, '-o', path.join(directory, 'libnccl.so.2')]);
       const { code, message } = await tryGetUniqueId({ HAYATE_NCCL_LIBRARY: path.join(directory, 'libnccl.so.2') });
       assert.equal(code, 'engineMissing');
       assert.match(
         message,
-        new RegExp(`^NCCL 2.14.3 is too old, .*: ${directory}/libnccl.so.2; .* HAYATE_NCCL_LIBRARY`),
+        new RegExp(`^NCCL 2.25.1 is too old, .*: ${directory}/libnccl.so.2; .* HAYATE_NCCL_LIBRARY`),
       );
     } finally {
       rmSync(directory, { recursive: true });

@@ -130,8 +130,6 @@ void Communicator::Fail(const Failure& failure) {
 }
 
 void Communicator::Split(int color, nccl::Communicator* child) {
-  if (nccl_.split == nullptr)
-    throw Failure(Code::kFailedPrecondition, "sharding over several pods needs NCCL 2.18 or newer");
   // The child inherits the nonblocking configuration. A thread of NCCL sets it while the parent is in progress.
   const nccl::Result result = nccl_.split(communicator_, color, membership_.rank, child, nullptr);
   Await(communicator_, result == nccl::kSuccess ? nccl::kInProgress : result);

@@ -1,18 +1,18 @@
 #include "collectives/nccl.h"
 
-#include <cstdlib>
-
 #include "dynamic_library.h"
+#include "environment.h"
 #include "failure.h"
 
 namespace hayate::nccl {
 namespace {
 
-constexpr int kOldest = 21700;
+// Older versions ignore NCCL_LAUNCH_ORDER_IMPLICIT, without which concurrent communicators can deadlock.
+constexpr int kOldest = 22600;
 
 Library FindAll(const std::string& name) {
   // This variable overrides Config::blocking, and a blocking call could not be aborted when a rank is lost.
-  setenv("NCCL_COMM_BLOCKING", "0", 1);
+  SetEnvironment("NCCL_COMM_BLOCKING", "0");
   const DynamicLibrary library(name, "NCCL");
   Library l{};
   library.Find("ncclGetVersion", &l.version);
@@ -32,7 +32,7 @@ Library FindAll(const std::string& name) {
   library.Find("ncclReduceScatter", &l.reduce_scatter);
   library.Find("ncclAllGather", &l.all_gather);
   library.Find("ncclBroadcast", &l.broadcast);
-  library.FindOptional("ncclCommSplit", &l.split);
+  library.Find("ncclCommSplit", &l.split);
   return l;
 }
 

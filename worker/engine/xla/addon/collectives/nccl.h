@@ -25,7 +25,7 @@ struct UniqueId {
   char bytes[128];
 };
 
-// ncclConfig_t as of NCCL 2.17, the oldest supported version. Later versions also accept it.
+// ncclConfig_t as of NCCL 2.17. Later versions also accept it.
 struct Config {
   size_t size = sizeof(Config);
   unsigned magic = 0xcafebeef;
@@ -41,7 +41,6 @@ struct Library {
   const char* (*last_error)(Communicator);
   Result (*unique_id)(UniqueId*);
   Result (*connect)(Communicator*, int ranks, UniqueId, int rank, Config*);
-  // Null before NCCL 2.18.
   Result (*split)(Communicator, int color, int key, Communicator*, Config*);
   Result (*state)(Communicator, Result*);
   Result (*abort)(Communicator);
@@ -51,7 +50,7 @@ struct Library {
   Result (*broadcast)(const void*, void*, size_t elements, DataType, int root, Communicator, cuda::Stream);
 };
 
-// Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.17. A process loads only one NCCL.
+// Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.26. A process loads only one NCCL.
 const Library& Load(const std::string& file);
 
 // Builds a Failure from NCCL's result text and last error. The last error is process-wide, so no communicator is

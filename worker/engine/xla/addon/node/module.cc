@@ -1,10 +1,7 @@
 // Implements XlaAddon of install/xla/addon-api.ts.
-#include <unistd.h>
-
-#include <deque>
-#include <mutex>
-
+#include "crash_report.h"
 #include "dynamic_library.h"
+#include "environment.h"
 #include "exit_guard.h"
 #include "node/call.h"
 
@@ -40,24 +37,6 @@ Napi::Function CompileDeviceless(Call call) {
   });
 }
 
-// Like setenv, which in glibc before 2.41 frees the array that getenv may be reading on another thread. This publishes
-// a new array instead, and keeps the old ones.
-void SetEnvironment(const std::string& name, const std::string& value) {
-  static std::mutex mutex;
-  static auto& texts = *new std::deque<std::string>;
-  static auto& arrays = *new std::deque<std::vector<char*>>;
-  const std::lock_guard lock(mutex);
-  if (const char* const current = getenv(name.c_str()); current != nullptr && current == value) return;
-  const std::string prefix = name + "=";
-  std::vector<char*>& entries = arrays.emplace_back();
-  for (char** entry = environ; *entry != nullptr; entry++) {
-    if (!std::string_view(*entry).starts_with(prefix)) entries.push_back(*entry);
-  }
-  entries.push_back(texts.emplace_back(prefix + value).data());
-  entries.push_back(nullptr);
-  __atomic_store_n(&environ, entries.data(), __ATOMIC_RELEASE);
-}
-
 void AddDriverCalls(const Exports& exports) {
   exports.Add("driverVersion", [](Call) {
     int version = 0;
@@ -84,6 +63,7 @@ Napi::Object InitModule(Napi::Env env, Napi::Object object) {
   env.AddCleanupHook([] { ExitGuard::InstallHandler(); });
   const Exports exports{object};
   exports.Add("prepareExit", [](Call) { ExitGuard::InstallHandler(); });
+  exports.Add("reportCrashes", [](Call call) { ReportCrashes(call.text(0), call.integer(1)); });
   exports.Add("setEnvironment", [](Call call) { SetEnvironment(call.text(0), call.text(1)); });
   exports.Add("loadLibrary", [](Call call) { const DynamicLibrary library(call.text(0), "a CUDA library"); });
   exports.Add("loadPlugin",
