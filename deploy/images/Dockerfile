@@ -65,8 +65,10 @@ COPY deploy/images/early-sigterm.ts ./
 COPY crds crds
 COPY worker worker
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
-ENV XDG_CACHE_HOME=/var/cache
+ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 USER 1000:1000
+# Fills Node's compile cache for this user. Otherwise every thread of every rank would strip the types again.
+RUN node --import ./worker/rank/attempts.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 
 # The libraries come first: they are the largest layer, and stay the same from one version of Hayate to the next.
@@ -85,6 +87,7 @@ COPY deploy/images/early-sigterm.ts ./
 COPY crds crds
 COPY worker worker
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
-ENV XDG_CACHE_HOME=/var/cache
+ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 USER 1000:1000
+RUN node --import ./worker/rank/attempts.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
