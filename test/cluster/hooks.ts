@@ -20,7 +20,7 @@ async function printDiagnostics(): Promise<void> {
 }
 
 /** The node has no provisioner, so the claim of the examples binds to a static volume. */
-async function createCheckpointVolume(): Promise<void> {
+export async function createCheckpointVolume(): Promise<void> {
   await onNode('mkdir --parents --mode=777 /var/checkpoints');
   const spec = {
     accessModes: ['ReadWriteOnce'],

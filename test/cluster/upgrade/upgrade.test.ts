@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { mkdtempDisposableSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { withLock } from '@hayate/worker/engine/install/lock.ts';
+import { skipTest } from '@hayate/worker/engine/testing/skip.ts';
+import { nodeBinaries } from '../binaries.ts';
+import { cacheDirectory } from '../cache.ts';
+import type * as Release from '../release.ts';
+
+/** The commit of the previous minor version, 0.2. */
+const previous = '3bddfcc8a132d9cb2e4cea61df7094aabc6f7ea8';
+const root = path.resolve(import.meta.dirname, '../../..');
+
+describe('an upgrade from the previous minor version @long @linux', () => {
+  it('keeps its running jobs, which survive a killed worker and succeed', async function () {
+    this.timeout(7_200_000);
+    if (spawnSync('git', ['cat-file', '-e', previous], { cwd: root }).status !== 0)
+      return skipTest(this, 'the clone lacks the previous version; run git fetch --unshallow');
+    using checkout = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-previous-'));
+    // Its release runs with this checkout's packages, and installs its own into the images.
+    const copy = 'cp -alT "$0/node_modules" node_modules || cp -aT "$0/node_modules" node_modules';
+    const extract = `git -C "$0" archive ${previous} | tar -x && (${copy})`;
+    execFileSync('sh', ['-c', extract, root], { cwd: checkout.path, stdio: 'inherit' });
+
+    // The node's network has no internet access, so the previous version is released first, by its own code.
+    const binaries = await nodeBinaries(cacheDirectory('cluster'), new AbortController().signal, console.log);
+    const { releaseLocally } = (await import(path.join(checkout.path, 'test/cluster/release.ts'))) as typeof Release;
+    const build = () => releaseLocally(binaries, ['operator', 'worker']);
+    using release = await withLock('cluster-release', build, () => console.log('Waiting for another release.'));
+    const upgrade = [path.join(import.meta.dirname, 'upgrade.ts'), checkout.path, release.directory, `${release.port}`];
+    const args = [path.join(import.meta.dirname, '../main.ts'), '--', process.execPath, ...upgrade];
+    assert.equal(spawnSync(process.execPath, args, { stdio: 'inherit' }).status, 0);
+  });
+});
