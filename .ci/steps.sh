@@ -1,40 +1,66 @@
 # Runs CI steps and tallies steps and mocha tests as passed, failed or skipped.
 SKIPPED=77 # Automake's exit code for a skipped test
-passed=0 failed=0 skipped=0 summary='' failures=''
-log=$(mktemp)
-trap 'rm -f "$log"; for job in $(jobs -pr); do kill -- "-$job"; done' EXIT
+# Files, because background steps add to them too.
+results=$(mktemp -d)
+touch "$results"/{counts,failures,summary,times}
+trap 'for job in $(jobs -pr); do kill -- "-$job"; done; rm -rf "$results"' EXIT
 
 mocha_count() { awk -v word="$1" '$1 ~ /^[0-9]+$/ && $2 == word { n += $1 } END { print n + 0 }' "$log"; }
 
 # Prints the start of mocha's report of the failed tests, or else the last lines of the step.
 failure_report() { sed -nE '/^ +[0-9]+ failing$/,$p' "$log" | head -n 60 | grep . || tail -n 20 "$log"; }
 
+# The seconds that all CPUs together have been idle.
+idle_seconds() { awk '{ print int($2) }' /proc/uptime 2>/dev/null || echo 0; }
+
 # step NAME COMMAND
 step() {
-  local started=$SECONDS result
+  local started=$SECONDS idle=$(idle_seconds) log=$(mktemp "$results/log.XXXXXX") result
   echo "== $1: $2"
   bash -c "$2" 2>&1 | tee "$log"
   case ${PIPESTATUS[0]} in
-    0) result=ok passed=$((passed + 1)) ;;
-    "$SKIPPED") result=SKIPPED skipped=$((skipped + 1)) ;;
-    *) result=FAILED failed=$((failed + 1)) failures+=$'\n'"== $1 failed:"$'\n'"$(failure_report)"$'\n' ;;
-  esac
+    0) result=ok && echo 1 0 0 ;;
+    "$SKIPPED") result=SKIPPED && echo 0 0 1 ;;
+    *) result=FAILED && echo 0 1 0 && printf '\n== %s failed:\n%s\n' "$1" "$(failure_report)" >>"$results/failures" ;;
+  esac >>"$results/counts"
   local pending=$(mocha_count pending)
   [ "$pending" = 0 ] || result+=" (tests skipped: $pending)"
-  passed=$((passed + $(mocha_count passing)))
-  failed=$((failed + $(mocha_count failing))) skipped=$((skipped + pending))
-  summary+=$(printf '%-26s %5d s  %s' "$1" $((SECONDS - started)) "$result")$'\n'
+  echo "$(mocha_count passing) $(mocha_count failing) $pending" >>"$results/counts"
+  printf '%-32s from %4d s for %4d s, CPUs idle for %4d s  %s\n' \
+    "$1" "$started" $((SECONDS - started)) $(($(idle_seconds) - idle)) "$result" >>"$results/summary"
 }
 
-# when_idle COMMAND...: runs a command in the background, in the CPU time that the steps leave idle.
+# background NICENESS FUNCTION: runs the steps of a function beside those that follow. `join` prints their output.
 # With autogroups, Linux shares the CPUs equally between sessions whatever the priority of their processes, and each
-# local worker is a session. So the command gets its own session, with the lowest weight.
-when_idle() {
-  setsid bash -c 'echo 19 >/proc/self/autogroup; exec chrt --idle 0 "$@"' - "$@" >/dev/null 2>&1 &
+# local worker is a session. So the function gets its own session, with the same niceness.
+background_jobs=()
+background() {
+  type setsid >/dev/null 2>&1 || { "$2"; return; }
+  local script="$(declare -p SKIPPED results; declare -f); SECONDS=$SECONDS; echo $1 >/proc/self/autogroup; $2"
+  setsid nice -n "$1" bash -c "$script" >"$results/output.$2" 2>&1 &
+  background_jobs+=("$!:$2")
+}
+
+join() {
+  local job
+  for job in ${background_jobs[@]+"${background_jobs[@]}"}; do
+    wait "${job%:*}" || step "${job#*:}" "echo 'its steps were interrupted'; false"
+    cat "$results/output.${job#*:}"
+  done
+  background_jobs=()
 }
 
 # The log is long, and CI services show only its end, so the failures are repeated there.
 summarize() {
-  printf '%s\n%s\n%d passed, %d failed, %d skipped\n' "$failures" "$summary" "$passed" "$failed" "$skipped"
-  [ "$failed" = 0 ]
+  join
+  if [ -s "$results/times" ]; then
+    printf '\n== slowest test files\n'
+    awk '{ ms[$2] += $1 } END { for (file in ms) printf "%5d s  %s\n", ms[file] / 1000, file }' "$results/times" |
+      sort -rn | sed -n 1,30p
+  fi
+  cat "$results/failures" && echo && cat "$results/summary" && echo
+  awk -v seconds="$SECONDS" '{ passed += $1; failed += $2; skipped += $3 } END {
+    printf "took %d s\n%d passed, %d failed, %d skipped\n", seconds, passed, failed, skipped
+    exit failed > 0
+  }' "$results/counts"
 }

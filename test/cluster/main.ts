@@ -97,6 +97,7 @@ async function runOnCluster(kind: Kind, command: readonly string[], untilMs: num
     const child = spawn('nsenter', [`--net=/proc/${node.pid}/ns/net`, '--', ...command], {
       stdio: 'inherit',
       env: {
+        NODE_COMPILE_CACHE: cacheDirectory('modules'),
         ...process.env,
         ...release?.env,
         PATH: `${binaries}:${process.env['PATH']}`,

@@ -9,7 +9,7 @@ const ci = (steps: string) =>
 describe('CI steps', () => {
   it('count skipped steps and pending tests as skipped', () => {
     const { status, stdout } = ci(`step cluster 'exit 77'; step e2e 'echo "  5 passing"; echo "  2 pending"'`);
-    assert.match(stdout, /^cluster +\d+ s {2}SKIPPED$/m);
+    assert.match(stdout, /^cluster .* s {2}SKIPPED$/m);
     assert.match(stdout, /^6 passed, 0 failed, 3 skipped$/m);
     assert.equal(status, 0);
   });
@@ -26,10 +26,20 @@ describe('CI steps', () => {
     assert.match(stdout, /^fine\n\n== unit failed:\n {2}1 failing\n {2}1\) adds\n\n== lint failed:\nno-var\n/m);
   });
 
-  it('stop a background command that is still running at the end @linux', () => {
+  it('count the steps in the background, and print their output and failures', () => {
+    const { status, stdout } = ci(`later() { step slow 'echo 2 passing; false'; }; background 5 later; step fast true`);
+    assert.match(stdout, /^2 passing\n[^]*^== slow failed:\n[^]*^3 passed, 1 failed, 0 skipped$/m);
+    assert.equal(status, 1);
+  });
+
+  it('fail if the steps in the background are killed @linux', () => {
+    assert.equal(ci('later() { kill -9 $$; }; background 5 later').status, 1);
+  });
+
+  it('stop the steps in the background if the script is interrupted @linux', () => {
     // The command keeps descriptor 3, a copy of stdout, open, so spawnSync would time out if it survived.
-    const command = `exec 3>&1; when_idle sleep 100; until chrt --pid $! | grep -q IDLE; do sleep 0.05; done`;
-    const { status, error } = ci(command);
-    assert.deepEqual([status, error], [0, undefined]);
+    const later = 'later() { touch $results/began; sleep 100; }; background 5 later';
+    const { status, error } = ci(`exec 3>&1; ${later}; until [ -e $results/began ]; do sleep 0.05; done; exit 3`);
+    assert.deepEqual([status, error], [3, undefined]);
   });
 });

@@ -1,6 +1,6 @@
-/** Runs one test tier: `node test/tools/tiers/main.ts TIER [MOCHA OPTION...]`. */
+/** Runs one test tier: `node test/tools/tiers/main.ts TIER [--parts=NAME,...] [MOCHA OPTION...]`. */
 import { fileURLToPath } from 'node:url';
-import { filesOf, type Tier, tiers } from './tiers.ts';
+import { filesOf, partOf, type Tier, tiers } from './tiers.ts';
 
 const [name = '', ...mochaOptions] = process.argv.slice(2);
 const tier = new Map<string, Tier>(Object.entries(tiers)).get(name);
@@ -8,6 +8,11 @@ if (tier === undefined) {
   console.error(`unknown test tier "${name}"; use one of ${Object.keys(tiers).join(', ')}`);
   process.exit(2);
 }
+
+const parts = mochaOptions[0]?.startsWith('--parts=') ? mochaOptions.shift()?.split(/[=,]/).slice(1) : undefined;
+const files = filesOf(tier).filter((file) => parts?.includes(partOf(file) ?? '') ?? true);
+if (files.length === 0) throw new Error(`the tier ${name} has no files in the parts ${parts}`);
+const isParallel = tier.parallel || parts?.join() === 'parallel';
 
 // The tag @linux selects no tier. It marks tests of features that other platforms lack.
 const platformFilter = process.platform === 'linux' ? '' : '^(?!.*@linux)';
@@ -27,10 +32,10 @@ process.execve?.(
     fileURLToPath(import.meta.resolve('mocha/bin/mocha.js')),
     `--grep=${new RegExp(platformFilter + tier.titles.source, tier.titles.flags)}`,
     // In parallel mode, --fail-zero applies per file, and would fail a file whose tests are all in other tiers.
-    ...(tier.parallel ? ['--parallel', '--jobs=2'] : ['--fail-zero']),
+    ...(isParallel ? ['--parallel', '--jobs=2'] : ['--fail-zero']),
     ...(tier.allowsSkips ? [] : ['--forbid-pending']),
     ...mochaOptions,
-    ...filesOf(tier),
+    ...files,
   ],
   process.env,
 );

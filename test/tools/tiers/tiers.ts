@@ -1,4 +1,5 @@
 import { globSync, readFileSync } from 'node:fs';
+import { matchesGlob } from 'node:path';
 
 /**
  * Test tiers. A tag in the title of a test or suite selects its tier; with several tags, the last one in this list
@@ -42,6 +43,32 @@ export const tiers = {
   gpu: { ...tagged('@gpu'), parallel: false, allowsSkips: true, usesXla: true },
   long: { ...tagged('@long'), parallel: false, allowsSkips: false, usesXla: true },
 } satisfies Record<string, Tier>;
+
+/** How `.ci/run` shares the cores among the files of the native and e2e tiers. The first part that matches applies. */
+const parts = {
+  /** These only compute, with no deadlines other than mocha's. They run at a low priority beside the other tests. */
+  background: [
+    'test/comparison/**',
+    'test/e2e/chat/templates.test.ts',
+    'test/gpu/{cudnn-refusal,deviceless}.test.ts',
+    'test/security/fuzz/**',
+    'worker/{builtin,compile,graph,hugging-face,program}/**',
+    'worker/engine/xla/{engine.test.ts,lowering/**}',
+    'worker/step/{completions,embedding-indices,image-input,large-matmuls,train-step}.test.ts',
+  ],
+  /** These assert deadlines, or inject faults at certain moments. */
+  serial: [
+    'test/{bench,faults,security}/**',
+    'test/chart/dashboards/dashboards.test.ts',
+    'test/e2e/{multi-process,page/page,single-worker,timed-checkpoints,validation,worker}.test.ts',
+    'worker/**',
+  ],
+  /** These run two files at a time in any tier. */
+  parallel: ['**'],
+};
+
+export const partOf = (file: string): string | undefined =>
+  Object.entries(parts).find(([, globs]) => globs.some((glob) => matchesGlob(file, glob)))?.[0];
 
 /** The files that may have tests of a tier, relative to the working directory. */
 export function filesOf({ files, tag }: Tier): string[] {
