@@ -8,7 +8,7 @@ const { HAYATE_TEST_TIMES: times, HAYATE_TEST_TIMEOUT_FACTOR: factor } = process
 
 // Unlike mocha's --timeout, this also extends the timeouts that tests set themselves.
 if (factor !== undefined) {
-  const timeout = Runnable.prototype.timeout as (this: Runnable, ...ms: number[]) => Runnable | number;
+  const timeout = Reflect.get(Runnable.prototype, 'timeout') as (this: Runnable, ...ms: number[]) => Runnable | number;
   Object.assign(Runnable.prototype, {
     timeout(this: Runnable, ...ms: number[]) {
       const result = timeout.apply(this, ms);

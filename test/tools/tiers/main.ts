@@ -11,7 +11,7 @@ if (tier === undefined) {
 
 const parts = mochaOptions[0]?.startsWith('--parts=') ? mochaOptions.shift()?.split(/[=,]/).slice(1) : undefined;
 const files = filesOf(tier).filter((file) => parts?.includes(partOf(file) ?? '') ?? true);
-if (files.length === 0) throw new Error(`the tier ${name} has no files in the parts ${parts}`);
+if (files.length === 0) throw new Error(`the tier ${name} has no files in the parts ${parts?.join()}`);
 const isParallel = tier.parallel || parts?.join() === 'parallel';
 
 // The tag @linux selects no tier. It marks tests of features that other platforms lack.
