@@ -41,13 +41,15 @@ background() {
   background_jobs+=("$!:$2")
 }
 
+# join [FUNCTION]: waits for that function, or for all.
 join() {
-  local job
+  local job others=()
   for job in ${background_jobs[@]+"${background_jobs[@]}"}; do
+    [[ $job == *:${1:-*} ]] || { others+=("$job") && continue; }
     wait "${job%:*}" || step "${job#*:}" "echo 'its steps were interrupted'; false"
     cat "$results/output.${job#*:}"
   done
-  background_jobs=()
+  background_jobs=(${others[@]+"${others[@]}"})
 }
 
 # The log is long, and CI services show only its end, so the failures are repeated there.

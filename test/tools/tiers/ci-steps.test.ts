@@ -32,6 +32,12 @@ describe('CI steps', () => {
     assert.equal(status, 1);
   });
 
+  it('wait for one function in the background while another goes on @linux', () => {
+    const slow = 'slow() { until [ -e $results/go ]; do sleep 0.05; done; step slow true; }; background 5 slow';
+    const { stdout } = ci(`${slow}; fast() { step fast true; }; background 5 fast; join fast; touch $results/go`);
+    assert.match(stdout, /^== fast: true\n== slow: true\n[^]*^2 passed, 0 failed/m);
+  });
+
   it('fail if the steps in the background are killed @linux', () => {
     assert.equal(ci('later() { kill -9 $$; }; background 5 later').status, 1);
   });
