@@ -235,6 +235,7 @@ export const progress = z.object({
     .optional()
     .describe('Global norm of the gradients before clip.globalNorm, with the XLA engine.'),
   stepSeconds: decimal.optional(),
+  remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
   firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal

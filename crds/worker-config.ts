@@ -229,6 +229,8 @@ export const workerReport = z.object({
   modelFlopsUtilization: z.number().optional(),
   gradientNorm: z.number().optional(),
   stepSeconds: z.number().optional(),
+  /** Estimated time until the last step. */
+  remainingSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   straggler: straggler.optional(),
   network: network.optional(),
@@ -299,6 +301,8 @@ export const finalReport = z.object({
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
+  /** Of all ranks, including padding. */
+  tokensPerStep: z.number().optional(),
   warnings: reportedWarnings.optional(),
   communication: z.object({
     network: network.optional(),

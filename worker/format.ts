@@ -28,6 +28,9 @@ export function digits(value: number): string {
   return value.toFixed(2);
 }
 
+/** Formats a throughput with at least three significant digits. */
+export const formatRate = (perSecond: number) => (perSecond < 1 ? perSecond.toPrecision(3) : digits(perSecond));
+
 /** Formats validation metrics: `loss 0.0712, accuracy 97.8 %`. */
 export function formatMetrics(metrics: Readonly<Record<string, number>>): string {
   return Object.entries(metrics)

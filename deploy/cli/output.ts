@@ -45,11 +45,10 @@ export function textOutput(terminal: Terminal): Output {
     },
     event: (event, state) => screen.print(eventLines(event, state)),
     tick(states) {
-      const nowMs = terminal.now();
       const running = states.filter(({ phase }) => phase !== 'Succeeded' && phase !== 'Failed');
       screen.redraw(
-        running.map((state) => progressLine(state, terminal.columns() - 1, nowMs)),
-        running.filter(isProgressing).map((state) => plainProgress(state, nowMs)),
+        running.map((state) => progressLine(state, terminal.columns() - 1)),
+        running.filter(isProgressing).map((state) => plainProgress(state)),
       );
     },
     finished(result, tail) {

@@ -159,6 +159,7 @@ function reported(report: WorkerReport): Reported {
     modelFlopsUtilization: report.modelFlopsUtilization,
     gradientNorm: report.gradientNorm,
     stepSeconds: report.stepSeconds,
+    remainingSeconds: report.remainingSeconds,
     firstStepSeconds: report.firstStepSeconds,
     exposedCommunicationSeconds: report.exposedCommunicationSeconds,
     stepLowerBoundSeconds: report.stepLowerBoundSeconds,

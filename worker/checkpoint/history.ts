@@ -3,18 +3,21 @@ import { z } from 'zod';
 import { stepMemory } from '../memory/profile.ts';
 import { timeline } from '../timeline/recorded-step.ts';
 
-/** A range of consecutive steps, plotted as one point. Loss and times are means over the range. */
+/** A range of consecutive steps, plotted as one point. Its values are means over the range. */
 const span = z.object({
   /** Last step of the range. */
   step: z.int().min(1),
   steps: z.int().min(1),
-  /** Loss of rank 0's samples. */
+  /** Of the global batch. */
   loss: z.number(),
+  learningRate: z.number().optional(),
+  gradientNorm: z.number().optional(),
   seconds: z.number(),
   /** Exposed communication on rank 0, included in `seconds`. */
   waitedSeconds: z.number(),
 });
 export type Span = z.output<typeof span>;
+const spanValues = ['loss', 'learningRate', 'gradientNorm', 'seconds', 'waitedSeconds'] as const;
 
 /** Validation metrics after a step. */
 export const validationResult = z.object({
@@ -45,6 +48,8 @@ export const historySchema = z.object({
   /** Number of ranks. */
   workers: z.int().min(1),
   globalBatchSize: z.int().min(1),
+  /** Of all ranks, including padding. */
+  tokensPerStep: z.number().optional(),
   /** Time of writing, in ISO 8601. */
   time: z.iso.datetime(),
   spans: z.array(span).max(1000),
@@ -87,15 +92,12 @@ export function downsample(spans: readonly Span[]): Span[] {
 
 function mergeSpans(first: Span, second: Span): Span {
   const steps = first.steps + second.steps;
-  const mean = (of: 'loss' | 'seconds' | 'waitedSeconds') =>
-    (first[of] * first.steps + second[of] * second.steps) / steps;
-  return {
-    step: second.step,
-    steps,
-    loss: mean('loss'),
-    seconds: mean('seconds'),
-    waitedSeconds: mean('waitedSeconds'),
-  };
+  const merged = { ...first, ...second, steps };
+  for (const name of spanValues) {
+    const [a, b] = [first[name], second[name]];
+    if (a !== undefined && b !== undefined) merged[name] = (a * first.steps + b * second.steps) / steps;
+  }
+  return merged;
 }
 
 const maxValidations = 500;
@@ -113,12 +115,7 @@ export function withValidation(validations: readonly ValidationResult[], found: 
 
 /** Rounds to four significant digits, which is enough for plotting. */
 export function roundHistory(history: History): History {
-  const round = (value: number) => Number(value.toPrecision(4));
-  const spans = history.spans.map((each) => ({
-    ...each,
-    loss: round(each.loss),
-    seconds: round(each.seconds),
-    waitedSeconds: round(each.waitedSeconds),
-  }));
+  const spans = history.spans.map((each) => ({ ...each }));
+  for (const each of spans) for (const name of spanValues) if (each[name]) each[name] = Number(each[name].toPrecision(4));
   return { ...history, spans };
 }

@@ -1,5 +1,5 @@
 import { type Formula, metricValue } from '../graph/loss/statistics.ts';
-import type { MetricSum } from './generated/control.ts';
+import type { CoordinatorHeartbeat, MetricSum } from './generated/control.ts';
 
 /**
  * Averages the per-rank losses. Each is scaled so that the result is the loss of the global batch.
@@ -7,7 +7,6 @@ import type { MetricSum } from './generated/control.ts';
 export class MeanLoss {
   /** For each rank, its losses by step. Steps that all ranks have reported are removed. */
   readonly #losses: readonly Map<number, number>[];
-  #mean: number | undefined;
 
   constructor(worldSize: number) {
     this.#losses = Array.from({ length: worldSize }, () => new Map<number, number>());
@@ -19,14 +18,16 @@ export class MeanLoss {
     losses.forEach((loss, at) => this.#losses[rank]?.set(first + at, loss));
   }
 
-  /** The mean for the latest step that all ranks have reported, or undefined if there is none yet. */
-  newest(): number | undefined {
-    const common = Math.min(...this.#losses.map((losses) => Math.max(-1, ...losses.keys())));
-    const losses = this.#losses.flatMap((own) => own.get(common) ?? []);
-    if (losses.length < this.#losses.length) return this.#mean;
-    for (const own of this.#losses) for (const step of own.keys()) if (step <= common) own.delete(step);
-    this.#mean = losses.reduce((sum, loss) => sum + loss, 0) / losses.length;
-    return this.#mean;
+  /** The means of the steps that all ranks have reported since the last call. */
+  take(): CoordinatorHeartbeat {
+    const taken = { step: 0, losses: [] as number[] };
+    for (const step of this.#losses[0]!.keys()) {
+      if (!this.#losses.every((own) => own.has(step))) break;
+      taken.step = step;
+      taken.losses.push(this.#losses.reduce((sum, own) => sum + own.get(step)!, 0) / this.#losses.length);
+      for (const own of this.#losses) own.delete(step);
+    }
+    return taken;
   }
 }
 

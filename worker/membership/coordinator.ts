@@ -174,12 +174,8 @@ export class Coordinator {
     const lateMs = now - this.#lastTickMs - this.#options.heartbeatMs;
     this.#lastTickMs = now;
     this.#apply(lateMs > this.#group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' });
-    if (!isTerminal(this.#quorum)) this.#heartbeat();
+    if (!isTerminal(this.#quorum)) this.#broadcast();
     this.#stragglers.check();
-  }
-
-  #heartbeat(): void {
-    this.#broadcast({ $case: 'heartbeat', value: { loss: this.#losses.newest() } });
   }
 
   /** Returns false if the sender was rejected. */
@@ -200,13 +196,17 @@ export class Coordinator {
         sender?.send({ $case: 'welcome', value: {} });
         return;
       case 'broadcast':
-        if (effect.message.$case === 'completed') this.#heartbeat(); // delivers the final loss first
         this.#broadcast(effect.message);
     }
   }
 
-  #broadcast(message: CoordinatorMessage): void {
-    for (const connection of this.#connections.values()) connection.send(message);
+  /** Without a message, sends a heartbeat. The losses go first, since a message may make a rank save its curves. */
+  #broadcast(message?: CoordinatorMessage): void {
+    const value = this.#losses.take();
+    for (const connection of this.#connections.values()) {
+      if (message === undefined || value.losses.length > 0) connection.send({ $case: 'heartbeat', value });
+      if (message !== undefined) connection.send(message);
+    }
   }
 
   /** Collects validation reports. Broadcasts the decision once all ranks have reported. */

@@ -41,8 +41,8 @@ export interface MemberOptions extends DialOptions {
   startupMs: number;
   heartbeatMs: number;
   heartbeatTimeoutMs: number;
-  /** Called with the global mean loss of a recent step. The final loss arrives before {@link Member.done} returns. */
-  onLoss: (loss: number) => void;
+  /** Called with the global mean loss of each step. The final loss arrives before {@link Member.done} returns. */
+  onLoss: (loss: number, step: number) => void;
   onStop: (stop: Stop) => void;
   /** Called once all ranks have reported their validation metrics. */
   onValidationDecision: (decision: ValidationDecision) => void;
@@ -165,6 +165,7 @@ export class Member {
   /** Resolves to the values of all ranks, once all have sent one. Calls with the same channel must not overlap. */
   async allGather(channel: string, value: string): Promise<readonly string[]> {
     const gathered = new Promise<readonly string[]>((resolve) => this.#gathers.set(channel, resolve));
+    if (this.#losses.length > 0) this.#sendHeartbeat();
     this.#link?.send({ $case: 'gather', value: { channel, values: [value] } });
     return await this.orEnd(gathered);
   }
@@ -178,6 +179,7 @@ export class Member {
 
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
   reportValidation(value: ValidationReport): void {
+    this.#sendHeartbeat();
     this.#link?.send({ $case: 'validationReport', value });
   }
 
@@ -256,8 +258,7 @@ export class Member {
         this.#finish(errorForRank(value, this.#options.hello.rank));
         return;
       case 'heartbeat':
-        if (value.loss !== undefined) this.#options.onLoss(value.loss);
-        return;
+        return value.losses.forEach((loss, at, { length }) => this.#options.onLoss(loss, value.step - length + 1 + at));
       case 'welcome':
       case 'rejection': // handled by dial()
     }

@@ -169,7 +169,7 @@ describe('membership over gRPC', () => {
     for (const { decisions } of members) assert.deepEqual(decisions, [decision]);
   });
 
-  it('broadcasts the mean loss during training and before completion', async () => {
+  it('broadcasts the mean loss of each step: during training, and before a barrier or completion', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);
@@ -177,9 +177,12 @@ describe('membership over gRPC', () => {
     step(4);
     while (members.some(({ losses }) => losses.length === 0)) await new Promise((resolve) => setTimeout(resolve, 5));
     for (const { losses } of members) assert.equal(losses[0], 41);
-    for (const n of [5, 6, 7]) step(n);
+    step(5);
+    await Promise.all(members.map((m) => m.member.allGather('barrier', '')));
+    for (const { losses } of members) assert.deepEqual(losses, [41, 51]);
+    for (const n of [6, 7]) step(n);
     await Promise.all(members.map((m) => m.member.done({ step: 7, weightsDigest: 'w' })));
-    for (const { losses } of members) assert.equal(losses.at(-1), 71);
+    for (const { losses } of members) assert.deepEqual(losses, [41, 51, 61, 71]);
   });
 
   it('fails if a rank finishes with different weights', async () => {

@@ -7,9 +7,8 @@ export interface MetricsReport {
   /** When it ended, in milliseconds since 1970. */
   timeMs: number;
   /**
-   * Of a step: `loss` on the samples of rank 0, `learningRate`, `samplesPerSecond` and, if it is computed,
-   * `gradientNorm`. Of a validation: `loss` and the program's metrics, over all ranks. A value may be NaN.
-   * If a loss has several terms or a regularizer, its masked terms also vary with rank 0's share of the tokens.
+   * Of a step: `loss` of the global batch, `learningRate`, `samplesPerSecond` and, if it is computed, `gradientNorm`.
+   * Of a validation: `loss` and the program's metrics, over all ranks. A value may be NaN.
    */
   metrics: Readonly<Record<string, number>>;
 }

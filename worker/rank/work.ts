@@ -116,7 +116,7 @@ class Attempt {
     if (this.#saver !== undefined) await this.#failure.race(this.#saver.begin(jobFileOf(config)));
     const pinRevision = openPinnedRevisions(this.#context);
     const group = openGroup(this.#context, retained, {
-      onLoss: (loss) => telemetry.recordLoss(loss),
+      onLoss: (loss, step) => telemetry.recordLoss(loss, step),
       stopStep: () => telemetry.unreachedStep,
       onStop: (stop) => {
         this.#stop = stop;

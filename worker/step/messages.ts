@@ -20,8 +20,8 @@ export interface StepDone {
    */
   loss: number | undefined;
   /**
-   * The loss on this rank's samples, for curves. `loss` is unfit for them, since it also varies with the rank's share
-   * of the tokens. The two are the same if the loss has several terms.
+   * The loss on this rank's samples, which stands in for that mean until it is known. `loss` cannot, since it also
+   * varies with the rank's share of the tokens. The two are the same if the loss has several terms.
    */
   ownLoss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */

@@ -17,6 +17,8 @@ export interface StepContext {
   reducer: GradientReducer;
   /** Copies a value to the host. `which` is the index of the read within the step. */
   reader: (handle: Handle, which: number) => Reading;
+  /** Called after each event, any of which may have blocked. */
+  afterEvent?: () => void;
   seed: number;
   rank: number;
 }

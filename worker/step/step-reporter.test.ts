@@ -55,3 +55,29 @@ describe("a rank's own loss", () => {
     );
   });
 });
+
+describe('the time of a step', () => {
+  it('is its own, even if its loss arrives only after the next step has begun', async () => {
+    const engine = await openTestEngine('wasm');
+    const data = () => Array.from({ length: 6 }, () => ({ x: Float32Array.of(3, 4), y: Float32Array.of(0) }));
+    const request = { parameters: {}, batchSize: 1, seed: 7, recycling: true, engine, singleRank: true };
+    const training = await buildTraining({ ...request, program: { ...linear, data } });
+    // Each kernel takes a second, and every second loss is late when it is first polled.
+    let [nowMs, sent, late] = [0, 0, 0];
+    const [run, send] = [engine.run.bind(engine), engine.send.bind(engine)];
+    Object.assign(engine, {
+      run: (...args: Parameters<typeof run>) => {
+        nowMs += 1000;
+        return run(...args);
+      },
+      send: (...args: Parameters<typeof send>) => {
+        late = ++sent % 2;
+        return send(...args);
+      },
+      transfers: { arrived: () => late-- <= 0, wait() {} },
+    });
+    const result = await trainSingleRank(training, { steps: 6, checkpointEverySteps: 100, clock: () => nowMs });
+    const seconds = postedOf(result, 'step').map((step) => step.seconds);
+    assert.deepEqual(seconds, Array(6).fill(nowMs / 6000));
+  });
+});

@@ -15,6 +15,8 @@ export interface InFlightStep {
   /** The step is not the last of its accumulation window. */
   accumulates: boolean;
   startedMs: number;
+  /** When the loss was first seen on the host. A step may be reported as late as the end of the next one. */
+  endedMs?: number;
   dataSeconds: number;
   exposedSeconds: number;
   loss: Reading | undefined;
@@ -76,7 +78,7 @@ export class StepReporter {
     const device = engine.deviceMemory();
     const warning = deviations.warning({ peakBytes: measuredPeakBytes, device });
     const sinceMs = Math.max(startedMs, this.#lastMs);
-    this.#lastMs = clock();
+    this.#lastMs = Math.max(sinceMs, inFlight.endedMs ?? clock());
     post({
       kind: 'step',
       step,

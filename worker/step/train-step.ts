@@ -35,6 +35,7 @@ export function trainStep(
       throw withEvent(error, context.graph, { events, liveBytes }, index);
     }
     context.ledger.compare(event, liveBytes[index] as number);
+    context.afterEvent?.();
   }
   recorder?.pause();
   return result;

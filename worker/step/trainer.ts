@@ -73,7 +73,11 @@ export class Trainer {
     const optimizer = this.#skipper?.optimizer ?? weights;
     const context = { graph, engine, reducer, ledger, optimizer, reader: this.#losses.read, seed, rank };
     this.#constraints = new Constraints(training, weights, context);
-    this.context = { ...context, constrain: (variable, step) => this.#constraints.apply(variable, step) };
+    this.context = {
+      ...context,
+      constrain: (variable, step) => this.#constraints.apply(variable, step),
+      afterEvent: () => this.#pollInFlight(),
+    };
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
     this.#recordings = openRecordings(request);
@@ -109,11 +113,11 @@ export class Trainer {
     const step = this.#completedSteps + 1;
     const accumulates = step < this.weights.schedule.windowEnd(step - 1);
 
+    this.#pollInFlight();
     const { feeds, ...timing } = await this.#nextBatch();
     const current = { step, accumulates, ...timing, ...this.#forwardBackward(feeds, accumulates) };
     this.#completedSteps = step;
     this.#reportInFlight();
-    this.#inFlight = current;
 
     const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps };
     const due = afterStep({ ...position, ...dueAfter(step, accumulates), stopAfter: stopAfter() });
@@ -128,9 +132,9 @@ export class Trainer {
     }
     this.drainMs = shouldDrain ? 1000 * (current.exposedSeconds - exposedBefore) : undefined;
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
-    const { transfers } = this.context.engine;
-    if (shouldDrain || (transfers?.arrived((current.squaredNorm ?? current.loss)?.transfer ?? 0) ?? true))
-      this.#reportInFlight();
+    this.#inFlight = current;
+    this.#pollInFlight();
+    if (shouldDrain || this.#inFlight.endedMs !== undefined) this.#reportInFlight();
     return due;
   }
 
@@ -183,6 +187,13 @@ export class Trainer {
     const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
     this.#losses.next();
     return { exposedSeconds, loss: read[0], squaredNorm: read[1] };
+  }
+
+  #pollInFlight(): void {
+    const step = this.#inFlight;
+    if (step === undefined || step.endedMs !== undefined) return;
+    const { transfer = 0 } = step.squaredNorm ?? step.loss ?? {};
+    if (this.context.engine.transfers?.arrived(transfer) ?? true) step.endedMs = this.#request.clock();
   }
 
   #reportInFlight(): void {

@@ -9,40 +9,40 @@ const report = { job: { uid: 'u', attempt: 1 }, step: 0, totalSteps: 100, engine
 describe('the progress of a job that compiles', () => {
   it('shows the executables and the elapsed time', () => {
     const state = { ...starting, report: { ...report, compilation: { done: 3, cached: 0, total: 6, seconds: 41 } } };
-    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ compiling, 3/6 executables, 41 s');
-    assert.equal(progressLine({ ...state, phase: 'Running' }, 80, 0), 'gpt2  training begins');
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ compiling, 3/6 executables, 41 s');
+    assert.equal(progressLine({ ...state, phase: 'Running' }, 80), 'gpt2  training begins');
   });
 
   it('shows the rows that have been tokenized', () => {
     const state = { ...starting, report: { ...report, tokenizedRows: 640 } };
-    assert.equal(progressLine(state, 80, 0), 'gpt2  tokenizing the data, 640 rows');
+    assert.equal(progressLine(state, 80), 'gpt2  tokenizing the data, 640 rows');
   });
 
   it('shows the weights that have been loaded', () => {
     const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8 } } };
-    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');
   });
 
   it('shows the download of pretrained weights', () => {
     const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
-    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
   });
 
   it('shows the broadcast of weights that have been loaded', () => {
     const download = { kind: 'broadcast' as const, bytes: 2 ** 27, totalBytes: 2 ** 28 };
     const state = { ...starting, report: { ...report, loading: { tensors: 8, total: 8 }, download } };
-    assert.match(progressLine(state, 100, 0), /░ sending the state to the other ranks, 128 MiB of 256 MiB$/);
+    assert.match(progressLine(state, 100), /░ sending the state to the other ranks, 128 MiB of 256 MiB$/);
   });
 
   it('shows the export of the model', () => {
     const exporting = { ...report, step: 100, export: { bytes: 2 ** 34, totalBytes: 2 ** 35 } };
     const state: JobState = { ...starting, phase: 'Running', report: exporting };
-    assert.equal(progressLine(state, 80, 0), 'gpt2  ██████████░░░░░░░░░░ exporting the model, 16.0 GiB of 32.0 GiB');
-    assert.equal(plainProgress(state, 0), 'gpt2: exporting the model, 16.0 GiB of 32.0 GiB');
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ exporting the model, 16.0 GiB of 32.0 GiB');
+    assert.equal(plainProgress(state), 'gpt2: exporting the model, 16.0 GiB of 32.0 GiB');
   });
 
   it('shows the elapsed time of the first step', () => {
     const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
-    assert.equal(plainProgress(state, 0), 'gpt2: step 0/100, first step running for 12 s');
+    assert.equal(plainProgress(state), 'gpt2: step 0/100, first step running for 12 s');
   });
 });

@@ -11,7 +11,7 @@ describe('progress of a job with training.epochs', () => {
       status: { phase: 'Running', attempt: 1 },
     } as TrainingJob;
     const report = { job: { uid: 'u1', attempt: 1 }, step: 200, totalSteps: 400, engine: 'wasm' };
-    const { state } = observeReport(observeJob(initialState(job), job).state, 'u1', report, 0);
-    assert.match(progressLine(observeJob(state, job).state, 120, 0), /50 % +step 200\/400 +epoch 3\/5/);
+    const { state } = observeReport(observeJob(initialState(job), job).state, 'u1', report);
+    assert.match(progressLine(observeJob(state, job).state, 120), /50 % +step 200\/400 +epoch 3\/5/);
   });
 });

@@ -33,7 +33,7 @@ export interface FollowOptions {
   readReport(job: TrainingJob, pod: string): Promise<WorkerReport | undefined>;
   /** Whether to stop waiting for a job although the operator keeps trying. */
   isUnrecoverable(state: JobState): boolean;
-  terminal: { now(): number; random(): number };
+  terminal: { random(): number };
   /** Receives each event, and a tick a few times per second. */
   output: { event(event: JobEvent, state: JobState): void; tick(states: readonly JobState[]): void };
   /** Called once for each job, when it has succeeded, failed, been deleted or cannot run on this machine. */
@@ -67,7 +67,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     if (report === undefined || hasEnded(entry)) return;
     // The log has every validation, and a report would overtake some of them.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
-    take(entry, observeReport(entry.state, entry.job.metadata.uid, shown, options.terminal.now()));
+    take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
   };
   const end = async (entry: FollowedJob) => {
     await logs.get(entry)?.close(options.signal);

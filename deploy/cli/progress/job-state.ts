@@ -28,8 +28,6 @@ export interface JobState {
   warned?: readonly string[];
   /** Step of the last printed validation. */
   validatedStep?: number;
-  /** When the current attempt was first seen training, and at which step, to estimate the remaining time. */
-  baseline?: { sinceMs: number; fromStep: number };
   failures: Failure[];
   /** The operator's message on why the workers cannot start, if they are blocked. */
   blockedBy?: string;
@@ -97,10 +95,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     restarts: (status.restarts?.counted ?? 0) + (status.restarts?.uncounted ?? 0),
     failures: status.failures ?? [],
   };
-  if (attempt !== before.attempt) {
-    delete state.report;
-    delete state.baseline;
-  }
+  if (attempt !== before.attempt) delete state.report;
   const events: JobEvent[] = [];
   for (const failure of newFailures(before.failures, state.failures)) {
     const { time: _, ...details } = failure;
@@ -151,15 +146,12 @@ function observeValidation(state: JobState, validation: LoggedValidation): Obser
 }
 
 /** Updates the state from a report of rank 0. Reports of another attempt or job are ignored. */
-export function observeReport(before: JobState, jobUid: string, report: WorkerReport, nowMs: number): Observation {
+export function observeReport(before: JobState, jobUid: string, report: WorkerReport): Observation {
   const stale = report.job.uid !== jobUid || report.job.attempt !== before.attempt;
   if (stale || (before.report !== undefined && report.step < before.report.step)) {
     return { state: before, events: [] };
   }
   const state: JobState = { ...before, report, totalSteps: report.totalSteps };
-  // A restarted job reports its checkpoint's step long before it completes the next one.
-  const isWaiting = before.baseline === undefined || before.baseline.fromStep === report.step;
-  if (report.step > 0 && isWaiting) state.baseline = { sinceMs: nowMs, fromStep: report.step };
   const events: JobEvent[] = [];
   const { initialWeights } = report;
   if (initialWeights !== undefined && before.initialWeights === undefined) {
@@ -196,14 +188,6 @@ function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = [])
   );
   if (added.length > 0) state.warned = [...warned, ...added.map(({ message }) => message)];
   return added.map(({ reason, message }) => ({ event: 'warning', job: state.name, reason, message }));
-}
-
-/** Seconds until the last step at the mean step time of this attempt; undefined until that is known. */
-export function remainingSeconds(state: JobState, nowMs: number): number | undefined {
-  const { report, baseline } = state;
-  if (report === undefined || baseline === undefined || report.step <= baseline.fromStep) return undefined;
-  const secondsPerStep = (nowMs - baseline.sinceMs) / 1000 / (report.step - baseline.fromStep);
-  return Math.max(0, (state.totalSteps - report.step) * secondsPerStep);
 }
 
 export function isFinished(phase: Phase): phase is 'Succeeded' | 'Failed' {

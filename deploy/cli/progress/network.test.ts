@@ -25,7 +25,7 @@ describe('the network of a followed job', () => {
   const { state: started } = observeJob(initialState(job([])), job([]));
 
   it('is printed once, with its warnings', () => {
-    const first = observeReport(started, 'u', report, 0);
+    const first = observeReport(started, 'u', report);
     assert.deepEqual(linesOf(first), [
       'gpt2: NCCL uses Socket between 2 nodes, bus bandwidth 1.25 GB/s',
       'gpt2: warning: rank 1 uses TCP sockets',

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
-import { digits, formatBytes, formatMetrics, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { count, memoryRequest, sentencesOf } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
@@ -79,8 +79,8 @@ function trainingText(state: JobState, first: FinalReport): string {
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
   const { steps, seconds } = first.trained;
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
-  const { tokensPerSecond } = state.report ?? {};
-  const tokens = tokensPerSecond === undefined ? '' : `, ${digits(tokensPerSecond)} tokens/s`;
+  const trainedTokens = steps * (first.tokensPerStep ?? 0);
+  const tokens = trainedTokens > 0 && seconds > 0 ? `, ${formatRate(trainedTokens / seconds)} tokens/s` : '';
   return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${tokens}${loss} (${engineText(first)})`;
 }
 

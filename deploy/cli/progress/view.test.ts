@@ -23,30 +23,29 @@ const report = (step: number, more: Partial<WorkerReport> = {}): WorkerReport =>
 
 const running = observeJob(initialState(job()), job({ phase: 'Running', attempt: 1 })).state;
 
-/** A job that was at step 100 at time 0 and reached step 200 after 10 s. */
 function halfway(): JobState {
-  const first = observeReport(running, 'u1', report(100), 0).state;
+  const first = observeReport(running, 'u1', report(100)).state;
   const fields = { loss: 0.2134, samplesPerSecond: 2567.4, stepSeconds: 0.1, exposedCommunicationSeconds: 0.0312 };
-  return observeReport(first, 'u1', report(200, fields), 10_000).state;
+  return observeReport(first, 'u1', report(200, { ...fields, remainingSeconds: 20 })).state;
 }
 
 describe('progressLine', () => {
   it('shows bar, step, loss, throughput, remaining time and exposed communication', () => {
     assert.equal(
-      progressLine(halfway(), 120, 10_000),
+      progressLine(halfway(), 120),
       'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213  2567 samples/s  20 s left  exposed comm 31.2 ms (31 %)',
     );
   });
 
   it('drops entire fields in a narrow terminal', () => {
-    assert.equal(progressLine(halfway(), 60, 10_000), 'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213');
-    assert.equal(progressLine(halfway(), 10, 10_000), 'mnist  ██…');
+    assert.equal(progressLine(halfway(), 60), 'mnist  ██████████░░░░░░░░░░  50 %  step 200/400  loss 0.213');
+    assert.equal(progressLine(halfway(), 10), 'mnist  ██…');
   });
 
   it('shows the startup status before the first step', () => {
     const starting = observeJob(initialState(job()), job({ phase: 'Starting', attempt: 1 })).state;
-    assert.equal(progressLine({ ...starting, ready: 3 }, 80, 0), 'mnist  starting 4 workers, 3 ready');
-    assert.equal(progressLine(running, 80, 0), 'mnist  training begins');
+    assert.equal(progressLine({ ...starting, ready: 3 }, 80), 'mnist  starting 4 workers, 3 ready');
+    assert.equal(progressLine(running, 80), 'mnist  training begins');
   });
 
   it('logs once why workers are blocked, and shows it until they start', () => {
@@ -60,7 +59,7 @@ describe('progressLine', () => {
     const waiting = job({ phase: 'Starting', attempt: 1, conditions: [condition as never] });
     const { state, events } = observeJob(initialState(job()), waiting);
     assert.ok(events.some((event) => eventLines(event, state).includes('mnist: w0 waits: no node')));
-    assert.equal(progressLine(state, 80, 0), 'mnist  w0 waits: no node');
+    assert.equal(progressLine(state, 80), 'mnist  w0 waits: no node');
     assert.deepEqual(observeJob(state, waiting).events, []);
     assert.equal(observeJob(state, job({ phase: 'Running', attempt: 1 })).state.blockedBy, undefined);
   });
@@ -87,7 +86,7 @@ describe('progressLine', () => {
 
   it('has a plain-text form for logs', () => {
     assert.equal(
-      plainProgress(halfway(), 10_000),
+      plainProgress(halfway()),
       'mnist: step 200/400, loss 0.213, 2567 samples/s, 20 s left, exposed comm 31.2 ms (31 %)',
     );
   });
@@ -101,14 +100,14 @@ describe('observeReport', () => {
       report(300, { job: { uid: 'u2', attempt: 1 } }),
       report(150),
     ]) {
-      assert.deepEqual(observeReport(state, 'u1', stale, 20_000), { state, events: [] });
+      assert.deepEqual(observeReport(state, 'u1', stale), { state, events: [] });
     }
   });
 
   it('emits each step once', () => {
-    const once = observeReport(running, 'u1', report(5, { loss: 1 }), 0);
+    const once = observeReport(running, 'u1', report(5, { loss: 1 }));
     assert.deepEqual(once.events, [{ event: 'progress', job: 'mnist', step: 5, totalSteps: 400, loss: 1 }]);
-    assert.deepEqual(observeReport(once.state, 'u1', report(5, { loss: 1 }), 1).events, []);
+    assert.deepEqual(observeReport(once.state, 'u1', report(5, { loss: 1 })).events, []);
   });
 });
 
@@ -120,9 +119,9 @@ describe('initial weights', () => {
 
   it('are reported once, before the first step', () => {
     const first = report(0, { initialWeights: messages });
-    const { state, events } = observeReport(running, 'u1', first, 0);
+    const { state, events } = observeReport(running, 'u1', first);
     assert.deepEqual(eventLines(events[0]!, state), [`mnist: ${messages[0]}`, `  ${messages[1]}`]);
-    assert.deepEqual(observeReport(state, 'u1', first, 500).events, []);
+    assert.deepEqual(observeReport(state, 'u1', first).events, []);
   });
 
   it('appear in the final report, in full if they were not printed earlier', () => {
@@ -139,7 +138,7 @@ describe('a validation', () => {
     const lines: string[] = [];
     let state = running;
     const receive = (step: number, more: Partial<WorkerReport>) => {
-      const seen = observeReport(state, 'u1', report(step, more), 0);
+      const seen = observeReport(state, 'u1', report(step, more));
       lines.push(...seen.events.flatMap((each) => eventLines(each, seen.state)));
       state = seen.state;
     };

@@ -1,7 +1,7 @@
 import { describeTransfer, type Network, type Transfer } from '@hayate/crds/worker-config.ts';
-import { digits, formatBytes, formatMetric, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
+import { digits, formatBytes, formatMetric, formatRate, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
-import { failureSummary, isFinished, type JobEvent, type JobState, remainingSeconds } from './job-state.ts';
+import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
 
 const barCells = 20;
 
@@ -13,7 +13,7 @@ export function bar(share: number): string {
 }
 
 /** The live progress line of a job, with as many fields as fit in `columns`. */
-export function progressLine(state: JobState, columns: number, nowMs: number): string {
+export function progressLine(state: JobState, columns: number): string {
   const { report } = state;
   const isTraining =
     state.phase === 'Running' &&
@@ -22,11 +22,11 @@ export function progressLine(state: JobState, columns: number, nowMs: number): s
   if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
   if (report.export !== undefined) {
     const share = report.export.bytes / report.export.totalBytes;
-    return cut(`${state.name}  ${bar(share)} ${fields(state, nowMs).join('')}`, columns);
+    return cut(`${state.name}  ${bar(share)} ${fields(state).join('')}`, columns);
   }
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
-  for (const field of fields(state, nowMs)) {
+  for (const field of fields(state)) {
     if (line.length + 2 + field.length > columns) break;
     line += `  ${field}`;
   }
@@ -38,12 +38,12 @@ function cut(line: string, columns: number): string {
 }
 
 /** The progress line without a bar, for logs and pipes. */
-export function plainProgress(state: JobState, nowMs: number): string {
-  return `${state.name}: ${fields(state, nowMs).join(', ')}`;
+export function plainProgress(state: JobState): string {
+  return `${state.name}: ${fields(state).join(', ')}`;
 }
 
 /** Progress fields, most important first, because narrow terminals drop the last ones. */
-function fields(state: JobState, nowMs: number): string[] {
+function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
@@ -52,10 +52,9 @@ function fields(state: JobState, nowMs: number): string[] {
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
-  if (report.tokensPerSecond !== undefined) parts.push(`${digits(report.tokensPerSecond)} tokens/s`);
-  else if (report.samplesPerSecond !== undefined) parts.push(`${digits(report.samplesPerSecond)} samples/s`);
-  const left = remainingSeconds(state, nowMs);
-  if (left !== undefined && left > 0) parts.push(`${formatRoundedSeconds(left)} left`);
+  if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);
+  else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);
+  if (report.remainingSeconds !== undefined) parts.push(`${formatRoundedSeconds(report.remainingSeconds)} left`);
   if (report.modelFlopsUtilization !== undefined) parts.push(`MFU ${digits(100 * report.modelFlopsUtilization)} %`);
   const { exposedCommunicationSeconds: waited, stepSeconds } = report;
   if (waited !== undefined) {

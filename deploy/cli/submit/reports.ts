@@ -54,6 +54,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     tokensPerSecond: progress.tokensPerSecond,
     modelFlopsUtilization: progress.modelFlopsUtilization,
     stepSeconds: progress.stepSeconds,
+    remainingSeconds: progress.remainingSeconds,
     firstStepSeconds: progress.firstStepSeconds,
     exposedCommunicationSeconds: progress.exposedCommunicationSeconds,
     stepLowerBoundSeconds: progress.stepLowerBoundSeconds,

@@ -56,7 +56,7 @@ describe('TensorBoard @e2e', () => {
       measuredPeakBytes: 0,
     } as const;
     for (let done = step + 1; done <= end; done++) {
-      run.stepped({ ...same, step: done, loss: 0, ownLoss: loss + done });
+      run.stepped({ ...same, step: done, loss: loss + done, ownLoss: 0 });
       if (done % 4 === 0) run.validated({ step: done, metrics: { loss, accuracy: 0.5 }, isBest: true });
     }
     await run.close();

@@ -48,6 +48,25 @@ describe('the report page', () => {
     assert.match(tested, /<h1>100\.0 % accuracy on validation data/);
   });
 
+  it('shows a slow rate with three digits, and tokens, the learning rate and the gradient norm if it has them', () => {
+    const spans = [
+      { ...span, seconds: 20, learningRate: 0.0005 },
+      { ...span, step: 2, loss: 0.0578, seconds: 10, learningRate: 0.00025, gradientNorm: 1.234 },
+    ];
+    const summaries = (more: Partial<History>) => {
+      const html = reportPage(modelOf(dense()), { ...history, workers: 1, memory: undefined, spans, ...more });
+      return [...html.matchAll(/<h2>([^<]*).*?<output[^>]*>([^<]*)/gs)].map(([, title, text]) => `${title}: ${text}`);
+    };
+    assert.deepEqual(summaries({}), [
+      'Loss: from 0.5 to 0.0578',
+      'Learning rate: from 0.0005 to 0.00025',
+      'Gradient norm: 1.23',
+      'Samples per second: 0.533 on average',
+    ]);
+    const tokens = 'Tokens per second: 1,093 on average, with padding; 0.533 samples';
+    assert.equal(summaries({ tokensPerStep: 16_400 }).at(-1), tokens);
+  });
+
   it('reports the best model and the reason for early stopping', () => {
     const validations = [1, 2].map((step) => ({
       step,

@@ -48,7 +48,7 @@ ${chartsOf(history).map(chartHtml).join('\n')}
 ${timelineHtml(history)}${recipeHtml(history, model)}
 <footer>
 <p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
-${history.workers === 1 ? '' : '<p>Loss and exposed communication were measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
+${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
 </footer>
 </main>
 ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}

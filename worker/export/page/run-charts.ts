@@ -1,11 +1,12 @@
 import { downsample, type History, type Span, type ValidationResult } from '../../checkpoint/history.ts';
-import { formatBytes, formatInteger, formatMetric, formatPercent, formatSeconds, isAccuracy } from '../../format.ts';
+import { formatBytes, formatInteger, formatMetric, formatPercent, formatRate, formatSeconds, isAccuracy } from '../../format.ts';
 import type { StepMemory } from '../../memory/profile.ts';
 import type { Chart } from './chart.ts';
 import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
 
 /** The charts of a run. Charts without data are omitted. */
-export function chartsOf({ spans, validations, memory, globalBatchSize, workers }: History): Chart[] {
+export function chartsOf(history: History): Chart[] {
+  const { spans, validations, memory, workers } = history;
   const [first] = spans;
   const last = spans.at(-1);
   const memoryCharts = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory)];
@@ -16,7 +17,9 @@ export function chartsOf({ spans, validations, memory, globalBatchSize, workers 
   return [
     lossChart(spans, validations, steps),
     ...(validations.length > 1 ? metrics.map((name) => metricChart(name, validations, steps)) : []),
-    speedChart(smoothedSpans, steps, globalBatchSize),
+    ...optimizerChart('learningRate', spans, steps),
+    ...optimizerChart('gradientNorm', spans, steps),
+    speedChart(smoothedSpans, steps, history),
     ...(workers > 1 ? [waitingChart(smoothedSpans, steps)] : []),
     ...memoryCharts,
   ];
@@ -48,14 +51,30 @@ function stepsOf({ step, steps }: Span): string {
     : `steps ${formatInteger(step - steps + 1)} to ${formatInteger(step)}`;
 }
 
+/** The first and the last value. A point of a long run is a mean, unlike the last loss in the terminal. */
+function courseOf(spans: readonly Span[], values: readonly number[]): string {
+  const [first, last] = [threeDigits(values[0]!), threeDigits(values.at(-1)!)];
+  const end = spans.at(-1)!;
+  return (values.length === 1 ? last : `from ${first} to ${last}`) + (end.steps > 1 ? ` in ${stepsOf(end)}` : '');
+}
+
+function optimizerChart(name: 'learningRate' | 'gradientNorm', all: readonly Span[], steps: Scale): Chart[] {
+  const spans = all.filter((span) => span[name] !== undefined);
+  if (spans.length === 0) return [];
+  const values = spans.map((span) => span[name]!);
+  const yScale = name === 'learningRate' ? linear(values) : linearOrLogarithmic(values);
+  const readings = spans.map((span, at) => `${stepsOf(span)}: ${threeDigits(values[at]!)}`);
+  const chart = { title: humanize(name), summary: courseOf(spans, values), values, yScale, readings };
+  return [{ ...chart, ...stepAxis(spans, steps), kind: 'line', text: threeDigits }];
+}
+
 function lossChart(spans: readonly Span[], validations: readonly ValidationResult[], steps: Scale): Chart {
   const values = spans.map(({ loss }) => loss);
-  const [first, last] = [spans[0], smoothed(spans).at(-1)].map((span) => threeDigits(span?.loss ?? 0));
   const validationData = validations.map(({ metrics }) => metrics['loss'] ?? 0);
   const validation = validationData.length === 0 ? '' : `; validation ${threeDigits(validationData.at(-1) ?? 0)}`;
   return {
     title: 'Loss',
-    summary: `${spans.length === 1 ? last : `from ${first} to ${last}`}${validation}`,
+    summary: courseOf(spans, values) + validation,
     ...stepAxis(spans, steps),
     values,
     kind: 'line',
@@ -104,17 +123,20 @@ function metricChart(name: string, validations: readonly ValidationResult[], ste
   };
 }
 
-function speedChart(spans: readonly Span[], steps: Scale, batchSize: number): Chart {
-  const values = spans.map(({ seconds }) => batchSize / Math.max(seconds, 1e-9));
+function speedChart(spans: readonly Span[], steps: Scale, { globalBatchSize, tokensPerStep }: History): Chart {
+  const text = (rate: number) => (rate < 1000 ? formatRate(rate) : formatInteger(rate));
+  const values = spans.map(({ seconds }) => (tokensPerStep ?? globalBatchSize) / Math.max(seconds, 1e-9));
+  const meanOf = (perStep: number) => text(sumOver(spans, () => perStep) / sumOver(spans, ({ seconds }) => seconds));
+  const samples = tokensPerStep === undefined ? '' : `, with padding; ${meanOf(globalBatchSize)} samples`;
   return {
-    title: 'Samples per second',
-    summary: `${formatInteger((batchSize * sumOver(spans, () => 1)) / sumOver(spans, ({ seconds }) => seconds))} on average`,
+    title: tokensPerStep === undefined ? 'Samples per second' : 'Tokens per second',
+    summary: `${meanOf(tokensPerStep ?? globalBatchSize)} on average${samples}`,
     ...stepAxis(spans, steps),
     values,
     kind: 'line',
     yScale: linear(values),
-    text: formatInteger,
-    readings: spans.map((span, at) => `${stepsOf(span)}: ${formatInteger(values[at] as number)}`),
+    text: (rate) => short(text(rate)),
+    readings: spans.map((span, at) => `${stepsOf(span)}: ${text(values[at]!)}`),
   };
 }
 

@@ -6,7 +6,7 @@ import {
   type Predictions,
   type Span,
   type ValidationResult,
-  withStep as withPoint,
+  withStep as extendCurve,
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { lowerBoundForLink, withGradientType } from '../../communication/schedule/predict-step.ts';
@@ -40,6 +40,8 @@ export interface Run {
   recent: readonly { seconds: number; exposedSeconds: number }[];
   /** Totals of this attempt. `dataSeconds` is the time spent waiting for input data. */
   trained: { steps: number; seconds: number; dataSeconds: number };
+  /** From the start of this attempt's first step to the end of its latest one, on the monotonic clock. */
+  period?: { startMs: number; endMs: number };
   exposedSeconds: number;
   straggler?: Straggler | undefined;
   network?: Network;
@@ -90,9 +92,8 @@ export function beginRun(config: WorkerConfig, engine: EngineName, settings: Eng
   };
 }
 
-export function withStep(run: Run, done: StepDone): Run {
-  const { step, ownLoss: loss, seconds, dataSeconds, exposedSeconds, measuredPeakBytes, deviceMemory } = done;
-  const point = { step, seconds, waitedSeconds: exposedSeconds };
+export function withStep(run: Run, done: StepDone, nowMs = 0): Run {
+  const { step, seconds, dataSeconds, exposedSeconds, measuredPeakBytes, deviceMemory } = done;
   return {
     ...run,
     step,
@@ -103,11 +104,19 @@ export function withStep(run: Run, done: StepDone): Run {
       dataSeconds: run.trained.dataSeconds + dataSeconds,
     },
     exposedSeconds: run.exposedSeconds + exposedSeconds,
-    spans: loss === undefined ? run.spans : withPoint(run.spans, { ...point, loss }),
+    period: { startMs: run.period?.startMs ?? nowMs - 1000 * seconds, endMs: nowMs },
     measuredPeakBytes: Math.max(run.measuredPeakBytes, measuredPeakBytes),
     ...(deviceMemory === undefined ? {} : { deviceMemory }),
     ...(done.gradientNorm !== undefined && { gradientNorm: done.gradientNorm }),
   };
+}
+
+/** Adds a step to the curves. `loss` is that of the global batch. */
+export function withPoint(run: Run, done: StepDone, loss: number | undefined): Run {
+  if (!isFinite(loss)) return run;
+  const { step, seconds, exposedSeconds: waitedSeconds, learningRate, gradientNorm } = done;
+  const point = { step, loss, seconds, waitedSeconds, learningRate };
+  return { ...run, spans: extendCurve(run.spans, { ...point, ...(gradientNorm !== undefined && { gradientNorm }) }) };
 }
 
 /** Number of recorded steps that are kept. */
@@ -168,6 +177,23 @@ export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
+/**
+ * The steps that are left at the recent step time, with the pauses for validation and checkpoints that steps have had
+ * so far. It falls while a step runs, until that is overdue. Undefined before the first step and after the last.
+ */
+export function remainingSeconds(run: Run, nowMs: number): number | undefined {
+  const { period, trained, step, totalSteps } = run;
+  if (period === undefined || step >= totalSteps || run.weightsDigest !== undefined) return undefined;
+  const pauseSeconds = Math.max(0, (period.endMs - period.startMs) / 1000 - trained.seconds);
+  const seconds = stepSeconds(run)! + pauseSeconds / trained.steps;
+  return (totalSteps - step) * seconds - Math.min(seconds, (nowMs - period.endMs) / 1000);
+}
+
+function tokensPerStepOf({ built, worldSize }: Run): Pick<History, 'tokensPerStep'> {
+  const tokens = built?.stepWork?.tokens;
+  return tokens === undefined ? {} : { tokensPerStep: worldSize * tokens };
+}
+
 /** Tokens per second of all ranks, and model FLOPs utilization (MFU) from 0 to 1, over the recent steps. */
 export function throughputOf(run: Run): Pick<WorkerReport, 'tokensPerSecond' | 'modelFlopsUtilization'> {
   const seconds = stepSeconds(run);
@@ -187,6 +213,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     program: program.builtin ?? program.module ?? '',
     workers: run.worldSize,
     globalBatchSize: run.globalBatchSize,
+    ...tokensPerStepOf(run),
     time: now.toISOString(),
     spans: [...run.spans],
     validations: [...run.validations],
@@ -276,6 +303,7 @@ export function finalReport(
     precision: run.settings.precision,
     seconds: end.seconds,
     trained: run.trained,
+    ...tokensPerStepOf(run),
     ...(run.warnings && { warnings: run.warnings }),
     communication: {
       ...(run.network && { network: run.network }),

@@ -11,10 +11,11 @@ import {
 } from '@hayate/crds/worker-config.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { type DeviceMemory, hostFloat32 } from '../../engine/engine.ts';
+import type { Context } from '../context.ts';
 import { serveTelemetry, type TelemetryOptions, type TelemetryServer } from './http.ts';
 import { createMetrics } from './metrics.ts';
-import { beginRun, finalReport, stepSeconds, withStep, workerReport } from './report.ts';
-import { writeReport } from './telemetry.ts';
+import { beginRun, finalReport, remainingSeconds, stepSeconds, withStep, workerReport } from './report.ts';
+import { Telemetry, writeReport } from './telemetry.ts';
 
 const host = '127.0.0.1';
 
@@ -141,6 +142,28 @@ describe('reports', () => {
     for (let n = 1; n <= 40; n += 1) run = withStep(run, step(n, n <= 20 ? 100 : 1));
     assert.equal(stepSeconds(run), 1);
     assert.equal(run.exposedSeconds, 20 * 25 + 20 * 0.25);
+  });
+
+  it('estimates a time left that falls during a step, includes pauses, and excludes the startup', () => {
+    const begun = { ...beginRun(config(), 'wasm', hostFloat32), step: 4 };
+    assert.equal(remainingSeconds(begun, 50_000), undefined);
+    // Two steps of 10 s, with a validation of 4 s between them. Four are left.
+    const run = withStep(withStep(begun, step(5, 10), 100_000), step(6, 10), 114_000);
+    const left = [0, 5, 12, 60].map((seconds) => remainingSeconds(run, 114_000 + 1000 * seconds));
+    assert.deepEqual(left, [48, 43, 36, 36]);
+    assert.equal(remainingSeconds(withStep(run, step(10, 10), 160_000), 160_000), undefined);
+  });
+
+  it("plots the loss of all ranks, and this rank's only until that is known", () => {
+    const context = { config: config(), engine: 'wasm', settings: hostFloat32, clock: () => 0, now: () => new Date(0) };
+    const telemetry = new Telemetry(context as Context);
+    for (const n of [1, 2, 3]) telemetry.stepped(step(n, 1));
+    telemetry.recordLoss(1.77, 1);
+    telemetry.recordLoss(0.5, 2);
+    const curve = () => telemetry.history.spans.map(({ loss }) => loss);
+    assert.deepEqual(curve(), [1.77, 0.5, 9]);
+    telemetry.recordLoss(0.0578, 3);
+    assert.deepEqual(curve(), [1.77, 0.5, 0.0578]);
   });
 
   it('keeps the latest GPU allocator statistics', () => {

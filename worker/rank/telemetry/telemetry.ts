@@ -20,7 +20,6 @@ import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
-import type { MetricsReport } from '../../program/callbacks.ts';
 import { programDirectory } from '../../program/directory.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
@@ -44,9 +43,11 @@ import {
   finalReport,
   historyOf,
   type Run,
+  remainingSeconds,
   stepSeconds,
   throughputOf,
   withAdvice,
+  withPoint,
   withRecorded,
   withStep,
   workerReport,
@@ -72,6 +73,8 @@ export class Telemetry {
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'loading'> = {};
   #firstStep = 0;
   #run: Run;
+  /** The steps whose mean loss over all ranks has not arrived yet. That takes up to two heartbeats. */
+  readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
   /** Set on rank 0 if there are steps to run. */
@@ -119,6 +122,7 @@ export class Telemetry {
 
   /** Flushes the TensorBoard logs and the callbacks. */
   async close(): Promise<void> {
+    for (const step of this.#pending.splice(0)) this.#plot(step, step.ownLoss);
     await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
   }
 
@@ -133,8 +137,10 @@ export class Telemetry {
 
   #status(): WorkerReport | undefined {
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), lostPeer: this.#lostPeer };
+    const remaining = remainingSeconds(this.#run, this.#context.clock());
     const report = {
       ...workerReport(this.#run),
+      ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
       ...this.#preparation,
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
@@ -186,7 +192,8 @@ export class Telemetry {
   }
 
   get history(): History {
-    return historyOf(this.#run, this.#context.config, this.#context.now());
+    const run = this.#pending.reduce((each, step) => withPoint(each, step, step.ownLoss), this.#run);
+    return historyOf(run, this.#context.config, this.#context.now());
   }
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
@@ -235,10 +242,6 @@ export class Telemetry {
     });
   }
 
-  #callBack(kind: MetricsReport['kind'], step: number, metrics: MetricsReport['metrics']): void {
-    this.#callbacks?.report({ kind, step, timeMs: this.#context.now().getTime(), metrics });
-  }
-
   #openBoard(step: number): TensorBoardRun {
     const { config, log, now } = this.#context;
     const onFailure = (message: string) => log.warn(`${message}; training continues`);
@@ -254,19 +257,26 @@ export class Telemetry {
   }
 
   stepped(step: StepDone): void {
-    this.#run = withStep(this.#run, step);
+    this.#run = withStep(this.#run, step, this.#context.clock());
     this.#compilation.stepEnded();
     this.#metrics.step(step);
     const { built } = this.#run;
     if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
-    this.#board?.stepped(step);
-    const { ownLoss: loss, learningRate, gradientNorm, seconds } = step;
-    this.#callBack('step', step.step, {
+    this.#pending.push({ ...step, timeMs: this.#context.now().getTime() });
+  }
+
+  /** Gives the report, TensorBoard and the callbacks the same values. */
+  #plot(done: StepDone & { timeMs: number }, loss: number | undefined): void {
+    const { step, timeMs, learningRate, gradientNorm, seconds } = done;
+    this.#run = withPoint(this.#run, done, loss);
+    this.#board?.stepped({ ...done, loss });
+    const metrics = {
       ...(loss !== undefined && { loss }),
       ...(gradientNorm !== undefined && { gradientNorm }),
       learningRate,
       samplesPerSecond: this.#context.config.training.globalBatchSize / Math.max(seconds, 1e-9),
-    });
+    };
+    this.#callbacks?.report({ kind: 'step', step, timeMs, metrics });
   }
 
   /** Adds a profiled step of rank 0 to the timeline. */
@@ -294,8 +304,9 @@ export class Telemetry {
     if (this.#run.worldSize > 1) this.#run = { ...this.#run, network };
   }
 
-  /** Records the global mean loss of a recent step. */
-  recordLoss(loss: number): void {
+  /** Records the global mean loss of a step. */
+  recordLoss(loss: number, step: number): void {
+    if (this.#pending[0]?.step === step) this.#plot(this.#pending.shift()!, Number.isNaN(loss) ? undefined : loss);
     this.#run = { ...this.#run, loss };
     this.#metrics.loss(loss);
   }
@@ -324,7 +335,8 @@ export class Telemetry {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#metrics.validated(result);
     this.#board?.validated(result);
-    this.#callBack('validation', result.step, result.metrics);
+    const { step, metrics } = result;
+    this.#callbacks?.report({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
   }
 
   generated({ step, samples }: { step: number; samples: Completion[] }): void {

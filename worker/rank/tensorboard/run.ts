@@ -39,7 +39,7 @@ export class TensorBoardRun {
     this.#training = this.#open('.', options.step + 1);
   }
 
-  stepped({ step, ownLoss: loss, learningRate, gradientNorm, seconds, exposedSeconds }: StepDone): void {
+  stepped({ step, loss, learningRate, gradientNorm, seconds, exposedSeconds }: StepDone): void {
     const { steps, config } = this.#options;
     const { globalBatchSize } = config.training;
     if (step % Math.ceil(steps / maxPoints) !== 0 && step !== steps) return;
