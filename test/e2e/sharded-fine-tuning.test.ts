@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { globSync, readFileSync, statSync } from 'node:fs';
+import { globSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
@@ -94,7 +94,7 @@ describe('a fully sharded language model that trains on four ranks, is killed an
       `      share of the state ${formatBytes(shareBytes)}, peak host memory ${peakBytes.map((bytes) => formatBytes(bytes)).join(', ')}`,
     );
 
-  it('ends with the weights of one rank, and downloads each value of the model once @native', async () => {
+  it('ends with the weights of one rank, and downloads each file of the model once @native', async () => {
     const hub = new HubServer(fixture('llama3'));
     hub.token = 'secret';
     try {
@@ -104,13 +104,10 @@ describe('a fully sharded language model that trains on four ranks, is killed an
       };
       const pods = { processesPerWorker: 2, envByWorker: [{}, { HF_HUB_CACHE: `${rig.directory}/hub-1` }] };
       const { steps } = await killAndResume(job, async (attempt) => (attempt === 1 ? pods : {}));
-      for (const name of [1, 2].map((file) => `model-0000${file}-of-00002.safetensors`)) {
-        const content = readFileSync(fixture(`llama3/${name}`));
-        const times = new Uint8Array(content.length);
-        for (const { first, end } of hub.served.filter((each) => each.name === name))
-          for (let at = first; at < end; at++) times[at]!++;
-        assert.deepEqual(new Set(times.subarray(8 + content.readUInt32LE())), new Set([1]), name);
-      }
+      assert.deepEqual(
+        hub.downloads.filter((name) => name.endsWith('.safetensors')).sort(),
+        [1, 2].map((file) => `model-0000${file}-of-00002.safetensors`),
+      );
       await complete(rig, {
         ...patience,
         ...job,

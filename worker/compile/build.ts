@@ -47,6 +47,8 @@ export interface BuildRequest extends PlannerOptions {
   data?: DataSource;
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
+  /** Called before planning and compiling, which take much longer. */
+  onTraced?: (model: SavedModel) => void;
 }
 
 /** The options of a {@link BuildRequest} that follow from a job's spec and its number of ranks. */
@@ -138,6 +140,7 @@ export async function planTraining(
   const planner = traced ?? (await Planner.trace(request, target));
   const { optimizer, training } = planner.traces;
   const { graph: captured, described, objective } = training;
+  request.onTraced?.(described.model);
   const { globalNormBytes, evaluation, notes, choice, peakBytes: _, ...planned } = await planner.plan();
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;

@@ -2,7 +2,6 @@ import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import type { DownloadProgress } from '../hub/repository.ts';
 import { matchStateDict, openStateDict } from '../hugging-face/load-weights.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
@@ -28,19 +27,15 @@ export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
 
-/**
- * Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails.
- * For `readsParts`, see {@link openStateDict}.
- */
+/** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
 export async function matchPretrainedWeights(
-  { source, context, readsParts = false }: { source: string; context: WeightSourceContext; readsParts?: boolean },
+  { source, context }: { source: string; context: WeightSourceContext },
   layout: StateLayout,
   { weights, pretrained }: SavedModel,
-  onProgress?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
   const quantized = quantizedShapes(pretrained);
   if (pretrained?.source?.name === source) {
-    const stateDict = await openStateDict(pretrained.source, onProgress, readsParts);
+    const stateDict = await openStateDict(pretrained.source);
     return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
   }
   const job = jobIn(source);

@@ -76,7 +76,10 @@ export class HubCache {
     const [target, blobs] = [this.#writable(name), this.#writable('blobs')];
     for (const folder of [blobs, dirname(target)]) await mkdir(folder, { recursive: true });
     removeOlder(blobs, /^hayate-.*\.incomplete$/, staleTemporaryMs, Date.now());
-    await createByRename(target, join(blobs, `hayate-${randomUUID()}.incomplete`), Date.now, write);
+    await createByRename(target, join(blobs, `hayate-${randomUUID()}.incomplete`), Date.now, write).catch((cause) => {
+      if (!['ENOSPC', 'EDQUOT'].includes((cause as NodeJS.ErrnoException).code ?? '')) throw cause;
+      throw new DataUnavailableError(`the disk of ${blobs} is full; set HF_HOME to a larger volume`, { cause });
+    });
     return target;
   }
 }

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { z } from 'zod';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
-import { type Headers, nameOf, readAtMost } from '../io/http.ts';
+import { nameOf, readAtMost } from '../io/http.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 import { HttpFile, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
@@ -19,11 +19,6 @@ const modelInfo = z.object({ sha: objectId });
 const tree = z.array(
   z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
 );
-
-export interface HubLocation {
-  url: string;
-  headers: Headers;
-}
 
 /** Reads one model through the Hub's HTTP API. Throws DataUnavailableError if a retry may help, else ProgramError. */
 export class HubClient {
@@ -58,15 +53,11 @@ export class HubClient {
     };
   }
 
-  locate(commit: string, name: string): HubLocation {
-    return { url: `${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`, headers: this.#headers };
-  }
-
   /** Resumes after network errors. */
   async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
-    const { url, headers } = this.locate(commit, name);
+    const url = new URL(`${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`);
     try {
-      for await (const chunk of new HttpFile(new URL(url), { headers, warn() {} }).stream()) {
+      for await (const chunk of new HttpFile(url, { headers: this.#headers, warn() {} }).stream()) {
         yield chunk;
         onBytes(chunk.length);
       }

@@ -6,7 +6,7 @@ import { confine } from '../io/local-files.ts';
 import type { PretrainedSource } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { type Env, HubCache } from './cache.ts';
-import { HubClient, type HubLocation } from './client.ts';
+import { HubClient } from './client.ts';
 import { openPinned, pinRevision } from './revisions.ts';
 
 export interface DownloadProgress {
@@ -24,13 +24,14 @@ export interface Repository {
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
-  /** Where the Hub serves a file that is not cached. */
-  remote?: (name: string) => HubLocation | undefined;
 }
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
 
 const isWeights = (name: string) => name.endsWith('.safetensors');
+
+/** One connection to a CDN does not fill the link of a GPU node. */
+const maxConcurrentDownloads = 4;
 
 /** All files but the weights are read into memory, and most are stored in every checkpoint. */
 export function maxBytesOf(name: string): number {
@@ -108,16 +109,18 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
       bytes += received;
       onProgress?.({ bytes, totalBytes });
     };
-    for (const file of missing) await cache.add(commit, file, client.download(commit, file.name, onBytes));
+    const queue = missing.values();
+    const download = async () => {
+      for (const file of queue) await cache.add(commit, file, client.download(commit, file.name, onBytes));
+    };
+    await Promise.all(Array.from({ length: names.every(isWeights) ? maxConcurrentDownloads : 1 }, download));
     if (bytes < totalBytes) onBytes(totalBytes - bytes);
     await cache.setCommit(revision, commit);
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };
   const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
   const names = files.map(({ name }) => name);
-  const remote = (name: string) =>
-    names.includes(name) && cache.find(commit, name) === undefined ? client.locate(commit, name) : undefined;
-  return { source: { name: model, commit }, names, weightsBytes, fetch, remote };
+  return { source: { name: model, commit }, names, weightsBytes, fetch };
 }
 
 function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {

@@ -51,15 +51,11 @@ export function checkDeclaredSize(
   throw modelError(source.name, `config.json does not match the weights: ${sizes}; download the whole model again`);
 }
 
-/**
- * Downloads the weights unless they are cached, and opens them without reading values.
- * @param readsParts leaves the files that are not cached on the Hub, to be read by byte range
- */
-export async function openStateDict(
+/** Downloads the files of the weights unless they are cached, and returns their paths. */
+export async function fetchWeights(
   { name, commit }: PretrainedSource,
   onProgress?: (progress: DownloadProgress) => void,
-  readsParts = false,
-): Promise<StreamedTensor[]> {
+): Promise<string[]> {
   const repository = await openRepository(name, commit, process.env);
   const file = weightsFileOf(repository);
   let shards = [file];
@@ -70,11 +66,12 @@ export async function openStateDict(
       throw modelError(name, `${file} has no valid weight_map`);
     shards = names;
   }
-  if (!readsParts) await repository.fetch(shards, onProgress);
-  return await readShards(shards, async (shard) => {
-    const { url, headers } = repository.remote?.(shard) ?? {};
-    return await readWeights(url ?? (await repository.fetch([shard]))[0]!, '/', headers);
-  });
+  return await repository.fetch(shards, onProgress);
+}
+
+/** Opens the weights without reading values. */
+export async function openStateDict(source: PretrainedSource): Promise<StreamedTensor[]> {
+  return await readShards(await fetchWeights(source), (path) => readWeights(path, '/'));
 }
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */

@@ -73,7 +73,7 @@ describe('initial weights', () => {
     const tensors = [...model.tensors.values()];
     const state = allocateState({ tensors });
     const training = { program: { module: path.join(folder, 'train.ts') } };
-    const config = { training, checkpoint: { directory: 'checkpoints' } };
+    const config = { rank: 0, training, checkpoint: { directory: 'checkpoints' } };
     const context = { config, environment: {}, log: { info() {} } } as unknown as Context;
     const compute = { initialize: initialize.bind(undefined, { initializers: { tensors: [] }, model: model.layers }) };
     await initializeWeights(context, compute, state, './model.safetensors');

@@ -12,7 +12,6 @@ import { fromBfloat16 } from '../engine/xla/bfloat16.ts';
 import { formatBytes } from '../format.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import { canonicalWeightNames } from '../graph/weight-names.ts';
-import type { Headers } from '../io/http.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { resolveLocation } from '../storage/location.ts';
@@ -80,15 +79,14 @@ const maxTensors = 200_000;
  * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
  * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
  * @param source a URL, or a path relative to `directory`
- * @param headers of HTTP requests
  * @throws ProgramError if the source cannot be read or parsed
  */
-export async function readWeights(source: string, directory: string, headers?: Headers): Promise<StreamedTensor[]> {
+export async function readWeights(source: string, directory: string): Promise<StreamedTensor[]> {
   let location = source;
   try {
     if (!isHttp(source))
       location = source.startsWith('file:') ? fileURLToPath(source) : resolveLocation(directory, source);
-    const files = new ModelFiles(location, { headers });
+    const files = new ModelFiles(location);
     if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
       return withoutSlots(await openSafetensors(files, location));
     const manifest = await files.open();

@@ -1,7 +1,7 @@
 import path from 'node:path';
 import { memoryFile, openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { formatBytes } from '../format.ts';
-import { type Headers, nameOf } from '../io/http.ts';
+import { nameOf } from '../io/http.ts';
 import { checkRelative, confine } from '../io/local-files.ts';
 import { RequestError } from '../io/network.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
@@ -17,22 +17,19 @@ export function isHttp(location: string): boolean {
 /** Files are held in memory only if their server ignores range requests. */
 const maxBufferedBytes = 1 << 30;
 
-interface HttpOptions {
-  headers: Headers | undefined;
-  /** Longest wait for the headers or the next bytes of a response. */
-  timeoutMs: number;
-}
-
 /** The files of one model: a manifest, an index or a weights file, and those that it names. */
 export class ModelFiles {
   readonly location: string;
-  readonly #options: HttpOptions;
+  readonly #timeoutMs: number;
   readonly #buffered = { bytes: 0 };
 
-  /** @param location a path, an `s3://` URL or an HTTP URL */
-  constructor(location: string, { headers, timeoutMs = defaultRetry.timeoutMs }: Partial<HttpOptions> = {}) {
+  /**
+   * @param location a path, an `s3://` URL or an HTTP URL
+   * @param timeoutMs longest wait for the headers or the next bytes of a response
+   */
+  constructor(location: string, { timeoutMs = defaultRetry.timeoutMs } = {}) {
     this.location = location;
-    this.#options = { headers, timeoutMs };
+    this.#timeoutMs = timeoutMs;
   }
 
   /** Resolves a name in the manifest or index. Throws OutsideFolderError unless it is below the same folder. */
@@ -43,7 +40,7 @@ export class ModelFiles {
 
   /** Opens `location` or a sibling for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
-    if (isHttp(location)) return await openHttp(location, this.#options, this.#buffered);
+    if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
     // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
     const target = isS3(location) ? location : confine(location, path.dirname(this.location));
     const file = await openFile(target, defaultStorage);
@@ -54,7 +51,7 @@ export class ModelFiles {
 
 async function openHttp(
   url: string,
-  { headers: sent, timeoutMs }: HttpOptions,
+  timeoutMs: number,
   buffered: { bytes: number },
 ): Promise<ReadableFile> {
   const unavailable = (cause: Error): never => {
@@ -69,7 +66,7 @@ async function openHttp(
   using requests = new TimedRequests(timeoutMs);
   // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
   const { status, headers, body, redirect } = await requests
-    .get(new URL(url), { ...sent, range: 'bytes=0-0' })
+    .get(new URL(url), { range: 'bytes=0-0' })
     .catch(unavailable);
   if (![200, 206, 429].includes(status)) {
     const error = new Error(`the server responded with ${status}`);
@@ -93,7 +90,7 @@ async function openHttp(
     return concatenate(content.map(memoryFile));
   }
   const retry = { ...defaultRetry, timeoutMs };
-  const file = new HttpFile(new URL(url), { headers: sent, warn() {}, retry, redirect });
+  const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
   // A server that limits the rate can be reached, so it is worth the wait.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');

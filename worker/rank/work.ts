@@ -23,6 +23,7 @@ import type { SnapshotHolder } from './group/snapshot-holder.ts';
 import type { EarlyBuild } from './start/early-build.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './start/executables.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
+import { PretrainedFiles } from './state/initial-weights.ts';
 import { gracePeriodMs, jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, openPinnedRevisions, trainingDigest } from './state/restore.ts';
 import { Saver } from './state/saver.ts';
@@ -68,6 +69,7 @@ class Attempt {
   readonly #joined = Promise.withResolvers<Member>();
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   readonly #shardServices = new DisposableStack();
+  readonly #pretrained: PretrainedFiles;
   /** Set on rank 0, and on all ranks if the state is sharded. */
   #saver: Saver | undefined;
   #shards: ShardGroup | undefined;
@@ -84,6 +86,10 @@ class Attempt {
     this.#context = context;
     this.#resources = resources;
     if (config.rank === 0) this.#saver = openSaver(context, this.#failure, telemetry);
+    this.#pretrained = new PretrainedFiles(context, (download) => {
+      if (this.#failure.hasFailed) throw new Error('the attempt has ended');
+      this.#onReport({ kind: 'progress', download });
+    });
 
     const warn = (message: string) => log.warn(message);
     const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
@@ -170,9 +176,8 @@ class Attempt {
       return { saver: this.#saver, shards: this.#shards };
     };
     const onDownload = (download: Transfer) => this.#onReport({ kind: 'progress', download });
-    return await this.#failure.race(
-      rendezvous(this.#context, { group, backend, compute, openStorage, onDownload, retained, build: built }),
-    );
+    const parts = { group, backend, compute, openStorage, onDownload, retained, pretrained: this.#pretrained };
+    return await this.#failure.race(rendezvous(this.#context, { ...parts, build: built }));
   }
 
   async #openShards(
@@ -290,6 +295,8 @@ class Attempt {
       case 'progress':
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.progressed(report);
+      case 'pretrained':
+        return void this.#pretrained.prefetch(report).catch(this.#failure.fail);
       case 'completions':
         return telemetry.generated(report);
       case 'step':

@@ -11,8 +11,6 @@ export const commit = 'c0'.repeat(20);
 export class HubServer {
   /** Names of the requested files. */
   readonly downloads: string[] = [];
-  /** The bytes of each response with a file or a part of it. */
-  readonly served: { name: string; first: number; end: number }[] = [];
   /** Commits that are still served, with the same files, but that no branch points to. */
   readonly formerCommits: string[] = [];
   /** Makes the models gated. */
@@ -62,7 +60,6 @@ export class HubServer {
     // A request for the rest of a file gets all of it, as from a mirror that ignores ranges.
     const [isPart, first = 0, last = content.length - 1] = /^bytes=(\d+)-(\d+)$/.exec(range) ?? [];
     const part = content.subarray(Number(first), Number(last) + 1);
-    this.served.push({ name, first: Number(first), end: Number(last) + 1 });
     if (isPart) response.setHeader('content-range', `bytes ${first}-${last}/${content.length}`);
     response.writeHead(isPart ? 206 : 200, { 'content-length': part.length });
     if (fault === undefined) response.end(part);

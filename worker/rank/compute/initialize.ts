@@ -1,11 +1,11 @@
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import { allTensors, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { allTensors } from '../../checkpoint/state-buffer.ts';
 import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
-import type { DownloadProgress } from '../../hub/repository.ts';
+import type { Shard } from '../../graph/saved-model.ts';
 import type { PieceReceivers } from '../../membership/pieces.ts';
 import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
@@ -15,22 +15,22 @@ import type { SourceTensor } from '../../model-files/source-tensor.ts';
 export interface InitializeRequest {
   /** The state buffer. */
   state: TrainingState;
-  /** Set if the weights come from rank 0. */
-  slotsOnly?: boolean;
+  /** The names of the weights that come from other ranks. */
+  received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
 }
 
 interface Sharing {
   /** Set if weights are sharded. This rank then sends the others their parts of what it reads. */
   receivers?: PieceReceivers | undefined;
-  /** The other ranks read nothing. Otherwise each reads its share of the sharded weights. */
-  isOnlyReader?: boolean;
+  /** This rank's place among those that read the sharded weights. */
+  reader: Shard;
 }
 
 export interface Initialized {
   kind: 'initialized';
   /** How the program's `initialWeights` match the model. */
-  match?: { messages: string[]; isPoor: boolean };
+  match?: { messages: string[]; isPoor: boolean; names: readonly string[] };
   /** Set if they come from a checkpoint of another job. */
   checkpointStep?: number | undefined;
 }
@@ -38,30 +38,15 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
-  { state, slotsOnly = false, initialWeights }: InitializeRequest,
-  onDownload?: (progress: DownloadProgress) => void,
+  { state, received, initialWeights }: InitializeRequest,
   onRead?: (tensors: number, total: number) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
-    const received = slotsOnly ? withoutSlots(allTensors(state)) : [];
-    await initializeState(
-      initializers,
-      state,
-      received.map(({ name }) => name),
-    );
+    await initializeState(initializers, state, received);
     return { kind: 'initialized' };
   }
-  const { source, context, receivers, isOnlyReader = false } = initialWeights;
-  // A rank that needs all frozen weights downloads whole files, which are cached and verified.
-  const readsAll =
-    receivers === undefined ||
-    (receivers.rank === 0 && replicated(state.frozen ?? []).some(({ shape }) => shape.length > 1));
-  const fit = await matchPretrainedWeights(
-    { source, context, readsParts: !readsAll && !isOnlyReader },
-    state,
-    model,
-    onDownload,
-  );
+  const { source } = initialWeights;
+  const fit = await matchPretrainedWeights(initialWeights, state, model);
   try {
     const onProgress = (done: number) => onRead?.(Math.round(done * fit.sources.size), fit.sources.size);
     await readShare([...fit.sources.values()], state, initialWeights, onProgress);
@@ -69,7 +54,7 @@ export async function initialize(
     throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
   await initializeState(initializers, state, fit.matched);
-  const match = { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit) };
+  const match = { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit), names: fit.matched };
   return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
 }
 
@@ -77,7 +62,7 @@ export async function initialize(
 async function readShare(
   sources: readonly SourceTensor[],
   state: TrainingState,
-  { receivers, isOnlyReader }: Sharing,
+  { receivers, reader }: Sharing,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
@@ -85,11 +70,8 @@ async function readShare(
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
-    !peers || isOnlyReader || names.has(name) ? 'whole' : 'shared',
+    !peers || names.has(name) ? 'whole' : 'shared',
   );
-  const reads = [
-    ...(peers?.rank ? [] : planReads(whole, wholeTensor)),
-    ...(peers ? planReads(shared, { index: peers.rank, count: peers.worldSize }) : []),
-  ];
+  const reads = [...(reader.index > 0 ? [] : planReads(whole, wholeTensor)), ...planReads(shared, reader)];
   await loadReads(reads, { targets, peers }, onProgress);
 }

@@ -1,12 +1,12 @@
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Transfer, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { LinkConstants } from '../../communication/types.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { AllReduceWatchdog, CompileProgress, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
-import type { DownloadProgress } from '../../hub/repository.ts';
 import type { Call } from '../../io/thread-calls.ts';
+import type { PretrainedSource } from '../../program/pretrained.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
@@ -62,9 +62,17 @@ export interface StoreRequest {
 export interface StartupProgress {
   compilation?: CompileProgress;
   tokenizedRows?: number;
-  download?: DownloadProgress;
+  download?: Transfer;
   /** The number of initial weights that have been read. */
   loading?: { tensors: number; total: number };
+}
+
+/** Sent before planning, if the model starts from the weights of a Hugging Face model. */
+export interface PretrainedWeights {
+  kind: 'pretrained';
+  source: PretrainedSource;
+  /** The weights of the model that its files may have. */
+  names: ReadonlySet<string>;
 }
 
 /** Compute thread → main thread. */
@@ -73,6 +81,7 @@ export type FromCompute =
   /** See `RunRequest.agreeOnSnapshot`. The response is `snapshotDecision`. */
   | { kind: 'snapshotProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
+  | PretrainedWeights
   | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }

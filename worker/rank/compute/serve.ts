@@ -153,6 +153,12 @@ class Compute {
       ...buildOptionsOf(config, { worldSize, ranksPerPod: config.processesPerWorker }),
       budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
       rank: config.rank,
+      onTraced: ({ pretrained }) => {
+        const { source, weights = [] } = pretrained ?? {};
+        if (source === undefined || initialWeightsSource(opened.program, parameters, {}) !== undefined) return;
+        const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
+        this.#post({ kind: 'pretrained', source, names });
+      },
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
@@ -189,7 +195,7 @@ class Compute {
       reportedMs = performance.now();
       this.#post({ kind: 'progress', loading: { tensors, total } });
     };
-    this.#post(await initialize(training, request, (download) => this.#post({ kind: 'progress', download }), onRead));
+    this.#post(await initialize(training, request, onRead));
   }
 
   #connect({ uniqueId, watch }: Connect): void {

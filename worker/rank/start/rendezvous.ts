@@ -34,7 +34,7 @@ import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
-import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
+import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
 import { resume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
 import type { Saver } from '../state/saver.ts';
@@ -72,6 +72,7 @@ export async function rendezvous(
     compute,
     openStorage,
     onDownload,
+    pretrained,
     retained,
     build: { identity: identified, layout },
   }: {
@@ -85,6 +86,7 @@ export async function rendezvous(
     ) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     /** Restarts the startup timeout. */
     onDownload: (progress: Transfer) => void;
+    pretrained: PretrainedFiles;
     retained: Retained;
     build: IdentifiedBuild;
   },
@@ -115,7 +117,7 @@ export async function rendezvous(
 
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards);
+  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
   const withProgram = { ...identified, program: [...context.program] };
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   const { restored, isRestored, savesNow } = await restoreWithPeers(
@@ -216,7 +218,8 @@ export async function broadcastState(
     await (coordinator?.offerState(chunks, fetching, sending.add) ?? member.fetchState([]));
     return local;
   }
-  await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, slotsOnly: true })]);
+  const received = withoutSlots(allTensors(local)).map(({ name }) => name);
+  await Promise.all([member.fetchState(chunks), step === 0 && compute.initialize({ state: local, received })]);
   const state = { ...(JSON.parse(header.toString()) as typeof counters), tensors, frozen };
   if ((await replicaDigest(state)) === stateDigest) return state;
   const message = `rank ${rank} could not use rank 0's state: digest mismatch`;

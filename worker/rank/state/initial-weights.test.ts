@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { attemptDirectory, checkpointName } from '../../checkpoint/job-directory.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import { openRepository } from '../../hub/repository.ts';
+import { fixture } from '../../hugging-face/testing/fine-tune.ts';
+import { commit, HubServer } from '../../hugging-face/testing/hub-server.ts';
 import type { Context } from '../context.ts';
-import { initializeWeights } from './initial-weights.ts';
+import { initializeWeights, PretrainedFiles } from './initial-weights.ts';
 import type { ShardGroup } from './shard-group.ts';
 
 describe('sharded initial weights from another job', () => {
@@ -10,7 +16,7 @@ describe('sharded initial weights from another job', () => {
   const shard = { index: 1, count: 2 };
   const state: TrainingState = { step: 0, tensors: [{ name: 'w', shape: [2], shard, data: new Float32Array(1) }] };
   const initialize = (stepOfRank0: number) => {
-    const allGather: ShardGroup['allGather'] = async (_, own) => [String(stepOfRank0), own];
+    const allGather: ShardGroup['allGather'] = async (_, own) => [own.replace('20', String(stepOfRank0)), own];
     const compute = { initialize: async () => ({ kind: 'initialized', checkpointStep: 20 }) as const };
     return initializeWeights(context, compute, state, 'job:base', { allGather, receivers: {} } as ShardGroup);
   };
@@ -19,5 +25,60 @@ describe('sharded initial weights from another job', () => {
 
   it('are refused if that job wrote a checkpoint while the ranks were reading', async () => {
     await assert.rejects(initialize(10), { code: 'InitialWeightsChanged', message: /steps 10 and 20/ });
+  });
+});
+
+describe('the files of a model on the Hub', () => {
+  const weights = { kind: 'pretrained', source: { name: 'test/llama', commit }, names: new Set(['w']) } as const;
+  const before = process.env;
+  let [hub, folder] = [new HubServer(''), ''];
+  beforeEach(async () => {
+    [hub, folder] = [new HubServer(fixture('llama3')), mkdtempSync(`${tmpdir()}/hayate-hub-`)];
+    process.env = { ...before, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: `${folder}/hub` };
+  });
+  afterEach(() => {
+    process.env = before;
+    hub.close();
+    rmSync(folder, { recursive: true });
+  });
+  async function prefetch(rank: number, checkpoint = {}) {
+    const config = { rank, job: { uid: 'u' }, checkpoint: { directory: folder, ...checkpoint } };
+    const context = { config, environment: {}, stopping: new AbortController().signal } as Context;
+    const files = new PretrainedFiles(context, () => {});
+    await files.prefetch(weights);
+    return files;
+  }
+  const downloaded = () => hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
+  const stateOf = (name: string): TrainingState => ({
+    step: 0,
+    tensors: [{ name, shape: [2], shard: { index: 1, count: 2 }, data: new Float32Array(1) }],
+  });
+
+  it('are downloaded once, by rank 0, and read by the ranks that have its cache and need them', async () => {
+    const peer = await prefetch(1);
+    assert.deepEqual(downloaded(), []);
+    await prefetch(0);
+    const names = downloaded();
+    assert.deepEqual([await (await prefetch(0)).fetch(), downloaded(), names.length], [names, names, 2]);
+    assert.equal(peer.canShareReading(names, stateOf('w')), true);
+    assert.equal(peer.canShareReading(names, stateOf('adapter')), false);
+    process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
+    assert.equal(peer.canShareReading(names, stateOf('w')), false);
+  });
+
+  it('are not downloaded by a job that resumes, until it asks for them', async () => {
+    await prefetch(0, { resumeFrom: 'other' });
+    const attempt = attemptDirectory({ directory: folder, jobUid: 'u', attempt: 1 });
+    mkdirSync(attempt, { recursive: true });
+    writeFileSync(`${attempt}/${checkpointName(5)}`, '');
+    const files = await prefetch(0);
+    assert.deepEqual(downloaded(), []);
+    assert.deepEqual(await files.fetch(), downloaded());
+  });
+
+  it('fail the attempt if their checksum is wrong', async () => {
+    await (await openRepository('test/llama', commit, process.env)).fetch(['model.safetensors.index.json']);
+    hub.fault = (content, response) => response.end(Buffer.from(content).fill(1, 100, 101));
+    await assert.rejects(prefetch(0), { code: 'DataUnavailable', message: /wrong checksum/ });
   });
 });

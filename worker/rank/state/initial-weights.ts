@@ -1,15 +1,22 @@
 import { existsSync } from 'node:fs';
-import { dirname, resolve } from 'node:path';
+import { basename, dirname, resolve } from 'node:path';
+import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import { hasShardedWeights } from '../../checkpoint/state-buffer.ts';
+import { allTensors, hasShardedWeights } from '../../checkpoint/state-buffer.ts';
 import { jobIn } from '../../compile/pretrained-weights.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
+import { failureOf } from '../../errors/classify.ts';
+import { HubCache } from '../../hub/cache.ts';
+import type { DownloadProgress } from '../../hub/repository.ts';
+import { fetchWeights } from '../../hugging-face/load-weights.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
 import type { ComputeLink } from '../compute/link.ts';
+import type { PretrainedWeights } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
+import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
@@ -19,8 +26,51 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
 }
 
 /**
+ * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does so
+ * on the main thread, while the compute thread plans and compiles.
+ */
+export class PretrainedFiles {
+  readonly #context: Context;
+  readonly #onProgress: (progress: DownloadProgress) => void;
+  #weights: PretrainedWeights | undefined;
+  #paths: Promise<string[]> | undefined;
+
+  /** @param onProgress may throw to cancel the download */
+  constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
+    this.#context = context;
+    this.#onProgress = onProgress;
+  }
+
+  /** Downloads them unless the job has a checkpoint, which makes them unnecessary. Throws WorkerError or StorageError. */
+  async prefetch(weights: PretrainedWeights): Promise<void> {
+    const { rank, job, checkpoint } = this.#context.config;
+    this.#weights = weights;
+    if (rank > 0 || checkpoint.resumeFrom !== undefined || weights.source.commit === undefined) return;
+    const own = { directory: checkpointDirectory(this.#context), jobUid: job.uid };
+    if ((await listCheckpoints(own, jobStorage(this.#context))).length === 0) await this.fetch();
+  }
+
+  /** On rank 0: resolves to the names of the files from the Hub, once they are in its cache. Throws WorkerError. */
+  async fetch(): Promise<string[]> {
+    if (this.#weights?.source.commit === undefined) return [];
+    this.#paths ??= fetchWeights(this.#weights.source, this.#onProgress).catch((cause: unknown) => {
+      throw new WorkerError(failureOf(cause, undefined), { cause });
+    });
+    return (await this.#paths).map((path) => basename(path));
+  }
+
+  /** False if this rank's cache lacks one of `files`, or if they have no weight that is sharded, as with LoRA. */
+  canShareReading(files: readonly string[], state: TrainingState): boolean {
+    if (this.#weights === undefined) return true;
+    const { source, names } = this.#weights;
+    const isCached = (file: string) => new HubCache(source.name, process.env).find(source.commit!, file) !== undefined;
+    return sharded(allTensors(state)).some(({ name }) => names.has(name)) && files.every(isCached);
+  }
+}
+
+/**
  * Fills `state` with random weights, or with the program's `initialWeights`, which rank 0 reads. If weights are
- * sharded, all ranks must call it concurrently, and they share the reading if all can reach the source.
+ * sharded, all ranks must call it concurrently, and those that can reach the source share the reading.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
 export async function initializeWeights(
@@ -29,7 +79,9 @@ export async function initializeWeights(
   state: TrainingState,
   source: string | undefined,
   shards?: ShardGroup,
+  pretrained?: PretrainedFiles,
 ): Promise<readonly string[] | undefined> {
+  if (source === undefined) return void (await compute.initialize({ state }));
   const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
   const places = {
     program: module === undefined ? process.cwd() : dirname(module),
@@ -37,27 +89,26 @@ export async function initializeWeights(
     job: context.config.job,
   };
   const { rank } = context.config;
-  const group = source !== undefined && hasShardedWeights(state) ? shards : undefined;
-  const answers = await group?.allGather('initialized', String(canReach(source!, places.program, group)));
-  const isOnlyReader = answers?.includes('false') === true;
-  if (isOnlyReader) {
-    // Rank 0 overwrites the weights that the source has, so these must be initialized first.
-    if (rank > 0)
-      await compute.initialize({
-        state: { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) },
-      });
-    await group!.allGather('initialized', '');
-    if (rank > 0) return void (await group!.allGather('initialized', ''));
-  }
-  const initialWeights =
-    source === undefined ? undefined : { source, context: places, receivers: group?.receivers, isOnlyReader };
-  const { match, checkpointStep = '' } = await compute.initialize({ state, initialWeights });
+  const group = hasShardedWeights(state) ? shards : undefined;
+  const allGather = async <T>(own: T) =>
+    (await group?.allGather('initialized', JSON.stringify(own)))?.map((text) => JSON.parse(text) as T) ?? [own];
+  const [files = []] = await allGather((rank === 0 && (await pretrained?.fetch())) || []);
+  const reads = rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(files, state) ?? true));
+  const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
+  const reader = { index: readers.indexOf(rank), count: readers.length };
+  const initialWeights = { source, context: places, receivers: group?.receivers, reader };
+  const { match, checkpointStep } = (reads && (await compute.initialize({ state, initialWeights }))) || {};
   // Until then, the other ranks still write to `state`.
-  const steps = new Set(await group?.allGather('initialized', String(checkpointStep)));
-  if (steps.size > 1 && !isOnlyReader) {
+  const results = await allGather({ checkpointStep, names: rank === 0 ? match?.names : undefined });
+  const steps = new Set(results.flatMap((each) => each.checkpointStep ?? []));
+  if (steps.size > 1) {
     const problem = `the ranks read initialWeights (${source}) from the checkpoints of steps ${[...steps].join(' and ')}`;
     const message = `${problem}, because that job is still writing them; start this job once it has finished or is suspended`;
     throw new WorkerError({ class: 'configuration', reason: 'InitialWeightsChanged', message });
+  }
+  if (!reads) {
+    const own = { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) };
+    await compute.initialize({ state: own, received: results[0]!.names! });
   }
   if (match !== undefined && rank === 0) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
   return match?.messages;
