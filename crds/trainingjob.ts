@@ -256,6 +256,10 @@ export const progress = z.object({
     ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
+  saving: z
+    .object({ bytes: z.int(), totalBytes: z.int() })
+    .optional()
+    .describe('Progress of rank 0 while it writes its part of a large checkpoint.'),
   export: z
     .object({ bytes: z.int(), totalBytes: z.int() })
     .optional()
@@ -308,13 +312,16 @@ export const trainingJobStatus = z.object({
     .object({
       attempt: z.int32(),
       tokenizedRows: z.int().optional(),
+      estimatedPlans: z.int().optional(),
       downloadedBytes: z.int().optional(),
+      totalBytes: z.int().optional(),
       loadedTensors: z.int().optional(),
+      totalTensors: z.int().optional(),
       time,
     })
     .optional()
     .describe(
-      'Tokenizing of text, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
+      'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
     ),
   scheduling: schedulingStatus.optional(),
   goodput: goodput.optional(),

@@ -212,10 +212,14 @@ export const workerReport = z.object({
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
   /** Progress of tokenizing text, until compilation or training starts. */
   tokenizedRows: z.int().optional(),
+  /** Progress of the search for a plan that fits the memory, until compilation or training starts. */
+  estimatedPlans: z.int().optional(),
   /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
   download: transfer.optional(),
   /** Progress of exporting the model, after training. */
   export: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
+  /** Progress of writing rank 0's part of a large checkpoint. */
+  saving: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
   loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
   /** Elapsed time of the first step after compilation, while it runs. */
@@ -260,8 +264,9 @@ export function describeTransfer({ kind }: Transfer): string {
 }
 
 /** Whether rank 0 is not training, so that its step means nothing. */
-export function isOfStartup({ compilation, tokenizedRows, download, loading, lostPeer }: WorkerReport): boolean {
-  return (compilation ?? tokenizedRows ?? download ?? loading ?? lostPeer) !== undefined;
+export function isOfStartup(report: WorkerReport): boolean {
+  const { compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer } = report;
+  return (compilation ?? tokenizedRows ?? estimatedPlans ?? download ?? loading ?? lostPeer) !== undefined;
 }
 
 /**
@@ -294,6 +299,10 @@ export const finalReport = z.object({
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),
+  /** Set by rank 0 for a Hugging Face model. */
+  fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
+  /** Of the first prompt: before training, and the latest. */
+  completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
   precision: z.enum(['float32', 'tf32', 'bfloat16']),

@@ -78,3 +78,6 @@ export function formatBitRate(bitsPerSecond: number): string {
   const [unit, prefix] = bitsPerSecond < 1e9 ? [1e6, 'M'] : [1e9, 'G'];
   return `${Number((bitsPerSecond / unit).toPrecision(3))} ${prefix}bit/s`;
 }
+
+/** Quotes text from data or a model. JSON leaves the C1 controls, which a terminal may obey. */
+export const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');

@@ -257,6 +257,16 @@ describe('hayate @integration', () => {
     );
   });
 
+  it('ends quietly if its output is closed', async () => {
+    const file = manifest('small', 'steps');
+    for (const args of [['help'], ['--version'], ['init', 'project'], ['validate', file], ['plan', file], ['run', file]]) {
+      const { child, ended } = begin(args);
+      child.stdout?.destroy();
+      assert.equal((await ended).err, '', args[0]);
+    }
+    assert.deepEqual(leftovers(), []);
+  });
+
   it('says that a file does not exist', async () => {
     assert.deepEqual(await run('run', 'none.yaml'), { status: 2, out: '', err: 'hayate: none.yaml does not exist\n' });
   });

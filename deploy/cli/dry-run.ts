@@ -12,6 +12,7 @@ import type { DryRunOptions } from '@hayate/worker/inspect/prediction.ts';
 import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
 import type { Configuration, Manifest } from './manifest.ts';
+import { plainScreen, terminalScreen } from './progress/screen.ts';
 
 /** A program function that runs longer than this gets a warning. */
 const warnAfterMs = 4000;
@@ -38,19 +39,46 @@ export async function dryRunJob(
     ...variablesOf(job, configuration),
     ...program.variables,
   };
+  using progress = showProgress(job.name, options.checksInputs ? /^tokenizing/ : /^(?!loading)/);
   let waiting: NodeJS.Timeout | undefined;
-  const waitFor = (part: string | undefined) => {
+  const onRunning = (part: string | undefined) => {
     clearTimeout(waiting);
-    const warning = `${job.file}: ${job.name}: ${part} of the program has not returned for ${warnAfterMs / 1000} s; Ctrl-C stops waiting\n`;
-    waiting = part === undefined ? undefined : setTimeout(() => process.stderr.write(warning), warnAfterMs);
+    const warning = `${job.file}: ${job.name}: ${part} of the program has not returned for ${warnAfterMs / 1000} s; Ctrl-C stops waiting`;
+    waiting = part === undefined ? undefined : setTimeout(() => progress.print([warning]), warnAfterMs);
   };
   try {
-    const result = await dryRun(request, env, waitFor, signal);
+    const result = await dryRun(request, env, { onRunning, onActivity: progress.onActivity }, signal);
     return result.ok ? result : { ok: false, problem: `${job.file}: ${job.name}: ${result.problem}` };
   } finally {
     clearTimeout(waiting);
     program.remove();
   }
+}
+
+/**
+ * Shows the activity and the elapsed time: from 2 s on in a terminal, and otherwise every 10 s.
+ * @param logged the activities that are worth a line in a log
+ */
+function showProgress(name: string, logged: RegExp) {
+  const stream = process.stderr;
+  const write = (text: string) => void stream.write(text);
+  const screen = stream.isTTY ? terminalScreen(write) : plainScreen(write, Date.now, 0);
+  const startedMs = Date.now();
+  let activity = 'loading the program';
+  const draw = () => {
+    const seconds = Math.round((Date.now() - startedMs) / 1000);
+    const line = `${name}: ${activity}, ${seconds} s`;
+    if (seconds >= 2) screen.redraw([line.slice(0, (stream.columns || 80) - 1)], logged.test(activity) ? [line] : []);
+  };
+  const timer = setInterval(draw, stream.isTTY ? 1000 : 10_000);
+  return {
+    print: (lines: readonly string[]) => screen.print(lines),
+    onActivity: (text: string) => void (activity = text),
+    [Symbol.dispose]() {
+      clearInterval(timer);
+      screen.finish();
+    },
+  };
 }
 
 /** Writes a program from one of the manifests' ConfigMaps to a temporary directory, like a kubelet. */

@@ -151,7 +151,11 @@ function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
   return interrupt;
 }
 
-for (const stream of [process.stdout, process.stderr]) new Redactor(process.env).guard(stream);
+for (const stream of [process.stdout, process.stderr]) {
+  new Redactor(process.env).guard(stream);
+  // A closed pipe, as after `| head`, is not an error.
+  stream.on('error', () => {});
+}
 
 const terminal: Terminal = {
   write: (text) => process.stdout.write(text),
@@ -169,9 +173,7 @@ if (typeof command === 'number') {
   process.exitCode = command;
 } else {
   const interrupt = abortOnSignalOrLauncherExit(() => process.exit(interruptedStatus));
-  // Stop on a broken pipe, as with `| head`.
   process.stdout.on('error', () => interrupt.abort());
-  process.stderr.on('error', () => {});
   try {
     process.exitCode = await execute(command, terminal, interrupt.signal);
   } catch (error) {

@@ -48,7 +48,7 @@ export function textOutput(terminal: Terminal): Output {
       const running = states.filter(({ phase }) => phase !== 'Succeeded' && phase !== 'Failed');
       screen.redraw(
         running.map((state) => progressLine(state, terminal.columns() - 1)),
-        running.filter(isProgressing).map((state) => plainProgress(state)),
+        running.flatMap((state) => plainProgress(state) ?? []),
       );
     },
     finished(result, tail) {
@@ -65,10 +65,6 @@ export function textOutput(terminal: Terminal): Output {
     },
   };
 }
-
-/** Rank 0 may report steps before the phase is Running. Progress must not precede the line that announces the phase. */
-const isProgressing = ({ phase, report }: JobState) =>
-  phase === 'Running' && ((report?.step ?? 0) > 0 || (report?.firstStepSeconds ?? 0) > 1);
 
 /** Prints one JSON object per event. The last event of a job is `finished`. */
 export function jsonOutput(terminal: Terminal): Output {

@@ -182,6 +182,7 @@ function reported(report: WorkerReport): Reported {
       ...(memory === undefined ? {} : { memory: peaksOf(memory) }),
       ...(report.sharding !== undefined && { sharding: report.sharding.slice(0, 64) }),
       ...(report.network && { network: networkOf(report.network) }),
+      ...(report.saving && { saving: report.saving }),
       ...(report.export && { export: report.export }),
       engine: engine.slice(0, 64),
       ...(weightsDigest === undefined ? {} : { weightsDigest: weightsDigest.slice(0, 128) }),
@@ -218,12 +219,14 @@ function decimal(value: number, digits = 6): string {
   return String(Number(value.toPrecision(digits)));
 }
 
-function preparationIn({ job, tokenizedRows, download, loading }: WorkerReport): Observed['preparation'] {
-  if ((tokenizedRows ?? download ?? loading) === undefined) return undefined;
+function preparationIn(report: WorkerReport): Observed['preparation'] {
+  const { job, tokenizedRows, estimatedPlans, download, loading } = report;
+  if ((tokenizedRows ?? estimatedPlans ?? download ?? loading) === undefined) return undefined;
   return {
     attempt: job.attempt,
     ...(tokenizedRows !== undefined && { tokenizedRows }),
-    ...(download && { downloadedBytes: download.bytes }),
-    ...(loading && { loadedTensors: loading.tensors }),
+    ...(estimatedPlans !== undefined && { estimatedPlans }),
+    ...(download && { downloadedBytes: download.bytes, totalBytes: Math.round(download.totalBytes) }),
+    ...(loading && { loadedTensors: loading.tensors, totalTensors: loading.total }),
   };
 }

@@ -71,6 +71,8 @@ describe('a job that tokenizes its data and downloads its weights', () => {
     for (const progress of [
       { tokenizedRows: 5 },
       { tokenizedRows: 9 },
+      { estimatedPlans: 3 },
+      { estimatedPlans: 4 },
       { download: { bytes: 1, totalBytes: 2 } },
       ...[1, 2].map((tensors) => ({ download: { bytes: 2, totalBytes: 2 }, loading: { tensors, total: 3 } })),
     ]) {

@@ -78,11 +78,11 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
     : { attempt, done, cached, total, time: timestamp(nowMs) };
 }
 
-/** Like {@link compilationOf}, for tokenizing, downloading and loading. */
+/** Like {@link compilationOf}, for tokenizing, planning, downloading and loading. */
 export function preparationOf({ status, preparation: reported, nowMs }: Observed): TrainingJobStatus['preparation'] {
   const known = status.preparation?.attempt === status.attempt ? status.preparation : undefined;
   if (reported === undefined || reported.attempt !== status.attempt) return known;
-  const counts = ['tokenizedRows', 'downloadedBytes', 'loadedTensors'] as const;
+  const counts = ['tokenizedRows', 'estimatedPlans', 'downloadedBytes', 'loadedTensors'] as const;
   const isSame = counts.every((count) => known?.[count] === reported[count]);
   return isSame ? known : { ...reported, time: timestamp(nowMs) };
 }

@@ -47,6 +47,8 @@ export interface PlannerOptions extends SearchOptions {
   /** `communication.bandwidth`. */
   bitsPerSecond?: number | undefined;
   compilation?: CompileOptions;
+  /** Called for each plan that is estimated. The search for a large model takes minutes. */
+  onEstimate?: () => void;
 }
 
 type Request = PlannerOptions & CaptureRequest<unknown>;
@@ -270,6 +272,7 @@ export class Planner {
   async #order(strategy: Strategy, request = this.#request): Promise<Ordered | undefined> {
     const graph = await this.#graph(strategy.microBatches, strategy.lossChunks, strategy.sharding === 'None');
     if (graph === undefined) return undefined;
+    request.onEstimate?.();
     const [{ optimizer }, { compiler }, options] = [this.traces, this.#target, { ...request, ...strategy }];
     const step = compiler
       ? segmentedStep(graph, optimizer, options, compiler.settings)

@@ -5,8 +5,11 @@ import { DryRunError } from './prediction.ts';
 
 export type DryRunResult = ({ ok: true } & DryRunReport) | { ok: false; problem: string };
 
-/** The program function that is running (undefined if none), and finally the result. */
-export type DryRunMessage = { running: string | undefined } | { result: DryRunResult };
+/**
+ * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the console,
+ * messages arrive while this thread is busy.
+ */
+export type DryRunMessage = { running: string | undefined } | { activity: string } | { result: DryRunResult };
 
 const post = (message: DryRunMessage) => parentPort?.postMessage(message);
 
@@ -20,7 +23,7 @@ const request = workerData as DryRunRequest;
 if (!request.options.checksInputs) allowMissingWeights();
 
 try {
-  const report = await predict(request, process.env, (running) => post({ running }));
+  const report = await predict(request, process.env, (running) => post({ running }), (activity) => post({ activity }));
   await finish({ ok: true, ...report });
 } catch (error) {
   if (!(error instanceof DryRunError)) throw error;

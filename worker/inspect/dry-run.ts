@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
 import type { DryRunMessage, DryRunResult } from './dry-run-thread.ts';
-import type { DryRunRequest, OnRunning } from './predict.ts';
+import type { DryRunRequest, OnActivity, OnRunning } from './predict.ts';
 
 /**
  * Loads a job's program, builds its model and predicts its memory. Runs in a separate thread, because a program may
@@ -16,9 +16,10 @@ import type { DryRunRequest, OnRunning } from './predict.ts';
 export async function dryRun(
   request: DryRunRequest,
   env: NodeJS.ProcessEnv,
-  onRunning: OnRunning,
+  { onRunning, onActivity }: { onRunning: OnRunning; onActivity: OnActivity },
   signal: AbortSignal,
 ): Promise<DryRunResult> {
+  signal.throwIfAborted();
   const cwd = process.cwd();
   // Like a worker, the program runs in an empty working directory.
   using directory = mkdtempDisposableSync(join(tmpdir(), 'hayate-dry-run-'));
@@ -35,9 +36,11 @@ export async function dryRun(
     return await new Promise<DryRunResult>((resolve, reject) => {
       const fail = (reason: string) => resolve({ ok: false, problem: `the program ${reason}` });
       signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-      thread.on('message', (message: DryRunMessage) =>
-        'result' in message ? resolve(message.result) : onRunning(message.running),
-      );
+      thread.on('message', (message: DryRunMessage) => {
+        if ('result' in message) resolve(message.result);
+        else if ('activity' in message) onActivity(message.activity);
+        else onRunning(message.running);
+      });
       thread.once('error', (error) => fail(withLocation(`throws outside of its functions: ${textOf(error)}`, error)));
       thread.once('exit', (code) => fail(describeExit(code)));
     });

@@ -75,6 +75,9 @@ export interface DryRunRequest {
 /** Called with the name of a program function when it starts, and with undefined when it returns. */
 export type OnRunning = (part: string | undefined) => void;
 
+/** Called with what takes time, such as `planning the step, 3 plans estimated`. */
+export type OnActivity = (activity: string) => void;
+
 export interface DryRunReport extends InputCheck {
   prediction: Prediction;
   /** Why results depend on how the batch is split, and values that are not finite. Empty unless inputs are checked. */
@@ -85,18 +88,18 @@ export interface DryRunReport extends InputCheck {
  * Loads a job's program, builds its model and plans a step. Throws a DryRunError with the reason if that fails.
  * @param env environment of a worker
  */
-export async function predict(request: DryRunRequest, env: Env, onRunning: OnRunning): Promise<DryRunReport> {
+export async function predict(request: DryRunRequest, env: Env, onRunning: OnRunning, onActivity: OnActivity = () => {}): Promise<DryRunReport> {
   const { spec } = request.job;
   const { gpu } = request.options;
-  if (gpu !== undefined) return await predictOn(describedGpu(gpu, spec, env), request, env, onRunning);
+  if (gpu !== undefined) return await predictOn(describedGpu(gpu, spec, env), request, env, onRunning, onActivity);
   try {
-    return await predictOn(await workersEngine(spec, env), request, env, onRunning);
+    return await predictOn(await workersEngine(spec, env), request, env, onRunning, onActivity);
   } catch (error) {
     const { cause } = error as { cause?: Error & { code?: string } };
     if (cause?.code !== 'needsXla' || env['HAYATE_ENGINE']) throw error;
     // This machine lacks XLA, but the job may be meant for a cluster, whose worker image has it.
     const settings = xlaSettings({ device: 'cpu', ...spec.training });
-    const report = await predictOn({ engine: undefined, settings }, request, env, onRunning);
+    const report = await predictOn({ engine: undefined, settings }, request, env, onRunning, onActivity);
     return { ...report, warnings: [...report.warnings, `it cannot run on this machine yet: ${cause.message}`] };
   }
 }
@@ -106,6 +109,7 @@ async function predictOn(
   { job, options, cwd, volume }: DryRunRequest,
   env: Env,
   onRunning: OnRunning,
+  onActivity: OnActivity,
 ): Promise<DryRunReport> {
   const { spec } = job;
   const { checksInputs, gpu } = options;
@@ -133,7 +137,7 @@ async function predictOn(
     const needsData =
       checksInputs || needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
     if (needsData) onRunning('data');
-    const data = needsData ? await dataOf(loaded, context) : undefined;
+    const data = needsData ? await dataOf(loaded, context, onActivity) : undefined;
     onRunning(undefined);
     if (data !== undefined) checkEpochs(program.validation ?? {}, data.samples);
     const { epochs } = training;
@@ -144,6 +148,8 @@ async function predictOn(
     const estimated = estimatedTarget(settings, isCompiled, gpu);
     const target = deviceless ?? (isEstimate ? estimated : targetOf(engine));
     const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
+    onActivity('tracing the model');
+    let plans = 0;
     const request = {
       program,
       example: data?.example ?? (targets && { x: {}, ...targets }),
@@ -151,11 +157,13 @@ async function predictOn(
       ...buildOptionsOf(spec, { worldSize: ranks, ranksPerPod: workers.processesPerWorker }),
       // An estimate must not reject a job that the workers could run.
       budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
-      compilation: compileOptions(job.name, env),
+      onEstimate: () => onActivity(`planning the step, ${++plans} plans estimated`),
+      compilation: compileOptions(job.name, env, onActivity),
     };
     let files: InputCheck = { skipped: [] };
     let warnings: readonly string[] = [];
     const checkRead = async (planned: Planned) => {
+      onActivity('checking the inputs');
       warnings = splitWarnings(planned, context);
       const module = moduleFile(training.program, directory);
       const places = {
@@ -209,11 +217,10 @@ async function predictOn(
 }
 
 /** Shares its cache with local runs, which then start without compiling. */
-function compileOptions(job: string, env: Env): CompileOptions {
-  const log = (message: string) => console.error(`${job}: ${message}`);
+function compileOptions(job: string, env: Env, onActivity: OnActivity): CompileOptions {
   return {
-    store: openExecutableCache(defaultCacheDirectory(env), log),
-    onProgress: ({ done, total }) => done < total && log(`compiling, ${done}/${total} executables`),
+    store: openExecutableCache(defaultCacheDirectory(env), (message) => console.error(`${job}: ${message}`)),
+    onProgress: ({ done, total }) => onActivity(`compiling, ${done}/${total} executables`),
   };
 }
 
@@ -238,13 +245,10 @@ function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingPro
 async function dataOf(
   program: TrainingProgram,
   context: Omit<DataContext<unknown>, 'tf'>,
+  onActivity: OnActivity,
 ): Promise<ProgramData | undefined> {
-  try {
-    const progress = (rows: number) => console.error(`tokenizing the data, ${rows} rows`);
-    return await ProgramData.open(program, context, { progress });
-  } catch {
-    return undefined;
-  }
+  const progress = (rows: number) => onActivity(`tokenizing the data, ${rows} rows`);
+  return await ProgramData.open(program, context, { progress }).catch(() => undefined);
 }
 
 interface WorkersEngine {

@@ -25,13 +25,13 @@ describe('ModelFiles', () => {
       hub.write('a', '');
       for (const signature of [1, 2])
         hub.faults.push((response) => response.writeHead(302, { location: server.url(`a?${signature}`) }).end());
-      const file = await new ModelFiles(hub.url('a'), { headers: { authorization: 'token' } }).open();
+      const file = await new ModelFiles(hub.url('a').replace('//', '//user:token@')).open();
       const read = async (offset: number) => String(await readBytes(file, offset, 2));
       assert.deepEqual([await read(0), await read(2), hub.requests.length], ['01', '23', 1]);
       server.faults.push((response) => response.writeHead(403).end());
       assert.deepEqual([await read(4), await read(6), hub.requests.length], ['45', '67', 2]);
       assert.equal(server.requests.at(-1)?.url, '/a?2');
-      assert.ok(hub.requests.every(({ headers }) => headers.authorization === 'token'));
+      assert.ok(hub.requests.every(({ headers }) => headers.authorization === `Basic ${btoa('user:token')}`));
       assert.ok(server.requests.every(({ headers }) => headers.authorization === undefined));
     } finally {
       hub.close();

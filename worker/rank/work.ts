@@ -292,9 +292,11 @@ class Attempt {
     const { telemetry, retained } = this.#resources;
     const { log } = this.#context;
     switch (report.kind) {
-      case 'progress':
+      case 'progress': {
+        const { kind: _, ...progress } = report;
         this.#group?.coordinator?.restartStartupTimeout();
-        return telemetry.progressed(report);
+        return telemetry.progressed(progress);
+      }
       case 'pretrained':
         return void this.#pretrained.prefetch(report).catch(this.#failure.fail);
       case 'completions':
@@ -411,6 +413,7 @@ export function openSaver(
       log.info(`wrote ${file}`);
       telemetry.saved(step);
     },
+    ...(config.rank === 0 && { onProgress: (progress) => telemetry.saving(progress) }),
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: failure.fail,
   });

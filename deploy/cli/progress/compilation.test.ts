@@ -18,6 +18,19 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine(state, 80), 'gpt2  tokenizing the data, 640 rows');
   });
 
+  it('shows planning together with the download, also in a log', () => {
+    const download = { bytes: 2 ** 32, totalBytes: 2 ** 34 };
+    const state = { ...starting, report: { ...report, estimatedPlans: 7, download } };
+    const text = 'planning the step, 7 plans estimated; downloading the weights, 4.00 GiB of 16.0 GiB';
+    assert.deepEqual([progressLine(state, 100), plainProgress(state)], [`gpt2  ${text}`, `gpt2: ${text}`]);
+    assert.equal(plainProgress({ ...starting, report: { ...report, step: 5 } }), undefined);
+  });
+
+  it('shows a checkpoint that is being written', () => {
+    const saving = { ...report, step: 100, saving: { bytes: 2 ** 33, totalBytes: 2 ** 35 } };
+    assert.match(progressLine({ ...starting, phase: 'Running', report: saving }, 80), /step 100\/100 {2}saving 25 %$/);
+  });
+
   it('shows the weights that have been loaded', () => {
     const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8 } } };
     assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');

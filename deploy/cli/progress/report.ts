@@ -1,9 +1,10 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
-import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds } from '@hayate/worker/format.ts';
+import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds, quoted } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
-import { count, memoryRequest, sentencesOf } from '../format.ts';
+import { defaultDirectory } from '../command.ts';
+import { count, memoryRequest, sentencesOf, shellQuote } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
@@ -55,6 +56,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...dataRows(ranks),
     ...startRows(state, first),
     ...validationRows(state, first),
+    ...Object.entries(first.completion ?? {}).map(([name, text = '']) => row(name, quoted(text.trim()))),
     row('weights', weightsText(first, ranks)),
     ...communicationRows(first, ranks),
     ...memoryRows(first, ranks),
@@ -231,6 +233,18 @@ function row(name: string, text: string): string {
   return `  ${name.padEnd(12)}${text}`;
 }
 
+/**
+ * The commands that export a job's model and, if it is a language model, serve it.
+ * @param source the arguments by which `hayate export` finds the job
+ */
+export function exportCommands(name: string, source: string, fineTuned: FinalReport['fineTuned']): string[] {
+  const { isAdapter = false, isCausal = false } = fineTuned ?? {};
+  return [
+    `  npx hayate export ${source}${isAdapter ? ' --merge' : ''}`,
+    ...(isCausal ? [`  vllm serve ./${name} --served-model-name ${name}`] : []),
+  ];
+}
+
 /** Closing hints. The report URLs come last, because terminals make them clickable. */
 export function nextSteps(kind: 'start' | 'run', directory: string, results: readonly JobResult[]): string[] {
   const pages = results.flatMap(({ ranks }) => {
@@ -241,7 +255,15 @@ export function nextSteps(kind: 'start' | 'run', directory: string, results: rea
   const volume = kind === 'run' ? sharedVolume : 'volume';
   const first = results[0]?.ranks[0]?.model ?? '';
   const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
+  const exports = results.flatMap(({ state: { name }, ranks }) => {
+    const fineTuned = ranks[0]?.fineTuned;
+    // A name is looked up only in the default directory.
+    const source = directory.startsWith(`${defaultDirectory}/`) ? name : shellQuote(directory);
+    const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
+    return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];
+  });
   return [
+    ...exports,
     'Where to look next',
     `  logs, reports and checkpoints of this run   ${directory}`,
     `  curves in TensorBoard                       tensorboard --logdir ${logs}`,
@@ -276,6 +298,7 @@ export function finishedEvent(result: JobResult): object {
     accuracy: (first && accuracyOf(first)) ?? null,
     validation: first?.validation ?? null,
     best: first?.best ?? null,
+    completion: first?.completion ?? null,
     stoppedEarly: first?.stoppedEarly ?? null,
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
     communication: {

@@ -332,6 +332,14 @@ describe('nextSteps', () => {
   });
 
   it('ends with the URL of the training report', () => {
+    const tuned = (isAdapter: boolean, isCausal: boolean, directory: string) =>
+      nextSteps('run', directory, [result({ ranks: [rank(0, { fineTuned: { isAdapter, isCausal } })] })]).slice(0, 3);
+    assert.deepEqual(tuned(true, true, '.hayate/runs/1'), [
+      'To export and serve mnist',
+      '  npx hayate export mnist --merge',
+      '  vllm serve ./mnist --served-model-name mnist',
+    ]);
+    assert.deepEqual(tuned(false, false, 'a b/runs/1'), ['To export mnist', "  npx hayate export 'a b/runs/1'", '']);
     const left = result({ ranks: [rank(0, { model: '/runs/a b/models/default/mnist' }), rank(1)] });
     assert.equal(nextSteps('run', 'runs/a b', [left]).at(-1), '  file:///runs/a%20b/models/default/mnist/index.html');
     assert.ok(!nextSteps('run', 'runs/a b', [result()]).join('\n').includes('file:'));

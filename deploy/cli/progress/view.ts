@@ -1,4 +1,4 @@
-import { describeTransfer, type Network, type Transfer } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, isOfStartup, type Network, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digits, formatBytes, formatMetric, formatRate, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
@@ -15,11 +15,10 @@ export function bar(share: number): string {
 /** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number): string {
   const { report } = state;
-  const isTraining =
-    state.phase === 'Running' &&
-    report !== undefined &&
-    (report.compilation ?? report.download ?? report.loading ?? report.tokenizedRows) === undefined;
-  if (!isTraining) return cut(`${state.name}  ${waitingText(state)}`, columns);
+  if (state.phase !== 'Running' || report === undefined || isOfStartup(report)) {
+    const { text = waitingText(state), share } = startupOf(state) ?? {};
+    return cut(`${state.name}  ${share === undefined ? '' : `${bar(share)} `}${text}`, columns);
+  }
   if (report.export !== undefined) {
     const share = report.export.bytes / report.export.totalBytes;
     return cut(`${state.name}  ${bar(share)} ${fields(state).join('')}`, columns);
@@ -37,9 +36,15 @@ function cut(line: string, columns: number): string {
   return line.length <= columns ? line : `${line.slice(0, Math.max(0, columns - 1))}…`;
 }
 
-/** The progress line without a bar, for logs and pipes. */
-export function plainProgress(state: JobState): string {
-  return `${state.name}: ${fields(state).join(', ')}`;
+/**
+ * The progress line without a bar, for logs and pipes. Undefined if the job only waits. Rank 0 may report steps before
+ * the phase is Running, but they must not precede the line that announces it.
+ */
+export function plainProgress(state: JobState): string | undefined {
+  const { step = 0, firstStepSeconds = 0 } = state.report ?? {};
+  const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds > 1);
+  const text = isTraining ? fields(state).join(', ') : startupOf(state)?.text;
+  return text && `${state.name}: ${text}`;
 }
 
 /** Progress fields, most important first, because narrow terminals drop the last ones. */
@@ -48,6 +53,7 @@ function fields(state: JobState): string[] {
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   const parts = [`step ${report.step}/${state.totalSteps}`];
+  if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
@@ -68,22 +74,26 @@ function transferText(transfer: Transfer): string {
   return `${describeTransfer(transfer)}, ${formatBytes(transfer.bytes)} of ${formatBytes(transfer.totalBytes)}`;
 }
 
+/** What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar. */
+function startupOf({ phase, report }: JobState): { text: string; share: number | undefined } | undefined {
+  if (phase !== 'Starting' || report === undefined) return undefined;
+  const { compilation, download, loading, estimatedPlans, tokenizedRows } = report;
+  const activities: [text: string, share?: number][] = [];
+  if (compilation && compilation.done < compilation.total) {
+    const { done, total, seconds } = compilation;
+    activities.push([`compiling, ${done}/${total} executables, ${seconds} s`, done / total]);
+  }
+  if (estimatedPlans !== undefined) activities.push([`planning the step, ${count(estimatedPlans, 'plan')} estimated`]);
+  if (tokenizedRows !== undefined) activities.push([`tokenizing the data, ${tokenizedRows} rows`]);
+  if (download && download.bytes < download.totalBytes)
+    activities.push([transferText(download), download.bytes / download.totalBytes]);
+  else if (loading)
+    activities.push([`loading the weights, ${loading.tensors}/${loading.total} tensors`, loading.tensors / loading.total]);
+  if (activities.length === 0) return undefined;
+  return { text: activities.map(([text]) => text).join('; '), share: activities.length === 1 ? activities[0]![1] : undefined };
+}
+
 function waitingText(state: JobState): string {
-  const { done = 0, total = 0, seconds = 0 } = state.report?.compilation ?? {};
-  if (state.phase === 'Starting' && done < total) {
-    return `${bar(done / total)} compiling, ${done}/${total} executables, ${seconds} s`;
-  }
-  const { loading, download = { bytes: 0, totalBytes: 0 } } = state.report ?? {};
-  const { bytes, totalBytes } = download;
-  const isTransferring = bytes < totalBytes;
-  if (state.phase === 'Starting' && loading !== undefined && !isTransferring) {
-    return `${bar(loading.tensors / loading.total)} loading the weights, ${loading.tensors}/${loading.total} tensors`;
-  }
-  if (state.phase === 'Starting' && isTransferring) {
-    return `${bar(bytes / totalBytes)} ${transferText(download)}`;
-  }
-  const rows = state.report?.tokenizedRows;
-  if (state.phase === 'Starting' && rows !== undefined) return `tokenizing the data, ${rows} rows`;
   if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {
     case 'Pending':

@@ -1,6 +1,6 @@
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
-import type { JobResult } from '../progress/report.ts';
+import { exportCommands, type JobResult } from '../progress/report.ts';
 
 /** Flags that let kubectl and hayate find the job regardless of the current context. */
 export const contextFlags = (
@@ -14,20 +14,20 @@ export const contextFlags = (
  */
 export function nextSteps(
   jobs: readonly Pick<TrainingJob, 'metadata'>[],
-  results: readonly Pick<JobResult, 'state'>[],
+  results: readonly (Pick<JobResult, 'state'> & Partial<Pick<JobResult, 'ranks'>>)[],
   access: Pick<ClusterAccess, 'context'>,
 ): string[] {
-  const stateOf = ({ metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>) =>
-    results.find(({ state }) => state.name === name && state.namespace === namespace)?.state;
-  const kept = jobs.filter((job) => {
-    const state = stateOf(job);
-    return state?.phase === 'Succeeded' && state.isModelPersistent === true;
+  const resultOf = ({ metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>) =>
+    results.find(({ state }) => state.name === name && state.namespace === namespace);
+  const commands = jobs.flatMap((job) => {
+    const { state, ranks } = resultOf(job) ?? {};
+    if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true) return [];
+    return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]?.fineTuned);
   });
-  const commands = kept.map((job) => `  npx hayate export ${job.metadata.name} ${contextFlags(job, access)}`);
   const heading = 'To download the model and its training report:';
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
-    ...jobs.filter((job) => stateOf(job) === undefined).flatMap((job) => detachHints(job, access)),
+    ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access)),
   ];
 }
 

@@ -66,6 +66,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(best !== undefined && { best: inNumbers(best) }),
     ...(progress.sharding !== undefined && { sharding: progress.sharding }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
+    ...(progress.saving && { saving: progress.saving }),
     ...(progress.export && { export: progress.export }),
     ...(network?.busBytesPerSecond !== undefined && {
       network: { ...network, busBytesPerSecond: Number(network.busBytesPerSecond) },

@@ -1,4 +1,4 @@
-import { formatInteger, formatPercent } from '../../format.ts';
+import { formatInteger, formatPercent, quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
@@ -276,6 +276,3 @@ function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   }
   return quoted(runs.join(''));
 }
-
-/** JSON leaves the C1 controls, which a terminal may obey. */
-const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');

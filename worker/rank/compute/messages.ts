@@ -62,6 +62,7 @@ export interface StoreRequest {
 export interface StartupProgress {
   compilation?: CompileProgress;
   tokenizedRows?: number;
+  estimatedPlans?: number;
   download?: Transfer;
   /** The number of initial weights that have been read. */
   loading?: { tensors: number; total: number };

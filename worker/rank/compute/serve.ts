@@ -38,7 +38,7 @@ import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
-import type { FromCompute, GradientAllReduce, StoreRequest, ToCompute } from './messages.ts';
+import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
 
 export interface ProgramAndEngine {
@@ -62,7 +62,7 @@ type Build = Extract<ToCompute, { kind: 'build' }>;
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
 
-const loadingIntervalMs = 2000;
+const progressIntervalMs = 2000;
 
 class Compute {
   readonly #port: MessagePort;
@@ -145,6 +145,8 @@ class Compute {
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
+    const report = this.#throttledProgress();
+    let estimatedPlans = 0;
     const compiled = await buildTraining({
       ...opened,
       // A benchmark may have replaced the program's data.
@@ -159,6 +161,7 @@ class Compute {
         const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
         this.#post({ kind: 'pretrained', source, names });
       },
+      onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
@@ -189,13 +192,17 @@ class Compute {
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const { training } = this.#requireBuilt();
+    const report = this.#throttledProgress();
+    this.#post(await initialize(training, request, (tensors, total) => report({ loading: { tensors, total } })));
+  }
+
+  #throttledProgress(): (progress: StartupProgress) => void {
     let reportedMs = performance.now();
-    const onRead = (tensors: number, total: number) => {
-      if (performance.now() - reportedMs < loadingIntervalMs) return;
+    return (progress) => {
+      if (performance.now() - reportedMs < progressIntervalMs) return;
       reportedMs = performance.now();
-      this.#post({ kind: 'progress', loading: { tensors, total } });
+      this.#post({ kind: 'progress', ...progress });
     };
-    this.#post(await initialize(training, request, onRead));
   }
 
   #connect({ uniqueId, watch }: Connect): void {

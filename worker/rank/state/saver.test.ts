@@ -35,6 +35,20 @@ describe('Saver with a state buffer', function () {
       ...changes,
     });
 
+  it('reports the bytes of a large checkpoint as they are written, with the frozen weights only once', async () => {
+    const seen: { bytes: number; totalBytes: number }[] = [];
+    const saver = open({ onProgress: (progress) => seen.push(progress) });
+    const state = allocateState(layout);
+    await saver.begin({});
+    saver.setModel(undefined, { tensors: state.frozen! });
+    for (const [step, totalBytes] of [[1, 20_000_012], [2, 20_000_000]] as const) {
+      saver.save({ ...state, step }, undefined);
+      await saver.flush();
+      assert.deepEqual(seen.at(-1), { bytes: totalBytes, totalBytes });
+      assert.ok(seen.splice(0).some(({ bytes }) => bytes > totalBytes / 2 && bytes < totalBytes));
+    }
+  });
+
   /** Returns the failures. */
   async function save(lastValue: number): Promise<unknown[]> {
     const failures: unknown[] = [];

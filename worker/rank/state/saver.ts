@@ -15,7 +15,7 @@ import { checkFreeSpace } from '../../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../../checkpoint/result.ts';
 import { type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import { hasShardedWeights, smallStateBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { hasShardedWeights, smallStateBytes, totalBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { runTasks } from '../../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../../checkpoint/write.ts';
 import { NonFiniteError } from '../../errors/non-finite.ts';
@@ -24,12 +24,15 @@ import { defaultFormats, trainedModel, writeModel } from '../../export/write-mod
 import type { SavedModel, StateTensor } from '../../graph/saved-model.ts';
 import { readModel } from '../../model-files/read-model.ts';
 import { joinLocation } from '../../storage/location.ts';
+import { chunksOf, type FileAccess } from '../../storage/storage.ts';
 import { storageError } from '../../storage/storage-error.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Observes each write. A late best model counts too, since it delays the checkpoints. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
+  /** Called with the bytes of a checkpoint or best model that this rank has written, unless they are few. */
+  onProgress?: OnProgress;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
 }
@@ -44,6 +47,11 @@ interface JobName {
 interface Progress {
   state: TrainingState;
   history: History | undefined;
+}
+
+interface Writing extends WriteOptions {
+  later: ReadonlySet<number>;
+  writers: ShardWriters | undefined;
 }
 
 interface FrozenWeights {
@@ -200,8 +208,8 @@ export class Saver {
     }
     const best = await findBestModel(this.#options, storage);
     const reporting = (modelsDone: number) => (bytes: number, modelBytes: number) => {
-      const totalBytes = (best === undefined ? 1 : 2) * modelBytes;
-      if (totalBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes });
+      const allBytes = (best === undefined ? 1 : 2) * modelBytes;
+      if (allBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes: allBytes });
     };
     const options = { removesOtherFormats: true, onProgress: reporting(0) };
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
@@ -261,28 +269,44 @@ export class Saver {
   }
 
   async #writeCheckpoint({ state, history }: Progress): Promise<string> {
-    const chunks = await this.#encode(checkpointName(state.step), state, history);
-    if (chunks === undefined) return '';
-    return await writeCheckpoint(state.step, chunks, {
-      ...this.#options,
-      later: this.#later,
-      unusable: this.#unusable,
-    });
+    const options = this.#countingWrites(state.tensors);
+    const chunks = await this.#encode(checkpointName(state.step), state, history, options);
+    return chunks === undefined ? '' : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable });
   }
 
   /** Omits optimizer state, since training never resumes from the best model. */
   async #writeBest({ state, history }: Progress): Promise<void> {
-    const chunks = await this.#encode(bestName, { step: state.step, tensors: withoutSlots(state.tensors) }, history);
-    if (chunks !== undefined) await writeBest(chunks, { ...this.#options, later: this.#later });
+    const tensors = withoutSlots(state.tensors);
+    const options = this.#countingWrites(tensors);
+    const chunks = await this.#encode(bestName, { step: state.step, tensors }, history, options);
+    if (chunks !== undefined) await writeBest(chunks, options);
+  }
+
+  #countingWrites(tensors: readonly StateTensor[]): Writing {
+    const { onProgress, storage } = this.#options;
+    const progress = { bytes: 0, totalBytes: totalBytes([...tensors, ...(this.#frozen.stored ? [] : this.#frozen.tensors)]) };
+    const counting = <T extends FileAccess>(files: T): T => {
+      if (onProgress === undefined || progress.totalBytes <= smallStateBytes) return files;
+      const write: FileAccess['write'] = (file, content) =>
+        files.write(file, async function* () {
+          for await (const chunk of chunksOf(content)) {
+            yield chunk;
+            // Headers and retries are not in the total.
+            progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
+            onProgress({ ...progress });
+          }
+        });
+      return { ...files, write };
+    };
+    const writers = this.#writers && { ...this.#writers, files: counting(this.#writers.files) };
+    return { ...this.#options, later: this.#later, storage: counting(storage), writers };
   }
 
   /**
    * Stores the shards and the frozen weights that the file `name` refers to, and returns its content on rank 0.
    * @throws NonFiniteError or StorageError
    */
-  async #encode(name: string, state: TrainingState, history: History | undefined): Promise<Uint8Array[] | undefined> {
-    const { jobUid, storage } = this.#options;
-    const writers = this.#writers;
+  async #encode(name: string, state: TrainingState, history: History | undefined, { jobUid, storage, writers }: Writing): Promise<Uint8Array[] | undefined> {
     // The other ranks may not have received their replicated tensors yet.
     const variables = withoutSlots(state.tensors).filter(({ shard }) => shard || !writers?.rank);
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.

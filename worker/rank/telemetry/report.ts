@@ -13,6 +13,7 @@ import { lowerBoundForLink, withGradientType } from '../../communication/schedul
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
+import { isCausal } from '../../hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep, Timeline } from '../../timeline/recorded-step.ts';
@@ -298,6 +299,7 @@ export function finalReport(
     ...validationsOf(run),
     weightsDigest: run.weightsDigest ?? '',
     ...(run.model === undefined ? {} : { model: run.model }),
+    ...fineTuningOf(run),
     engine: run.engine,
     device: run.settings.device,
     precision: run.settings.precision,
@@ -323,6 +325,22 @@ export function finalReport(
       ...(end.host && { host: end.host }),
       ...(run.deviceMemory === undefined ? {} : { devicePeakBytes: run.deviceMemory.peak }),
     },
+  };
+}
+
+/** A prompt may be a whole document, and the final report is one line of the log. */
+const maxShownCharacters = 300;
+
+function fineTuningOf({ built, predictions, rank }: Run): Pick<FinalReport, 'fineTuned' | 'completion'> {
+  const { config, adapterConfig } = built?.model?.pretrained ?? {};
+  const { completions = [] } = predictions ?? {};
+  const [after] = completions.findLast(({ step }) => step > 0)?.samples ?? [];
+  const before = completions.find(({ step }) => step === 0)?.samples.find(({ prompt }) => prompt === after?.prompt);
+  const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
+  const completion = after && { prompt: cut(after.prompt), ...(before && { before: cut(before.completion) }), after: cut(after.completion) };
+  return {
+    ...(config && { fineTuned: { isAdapter: adapterConfig !== undefined, isCausal: isCausal(String(config['architectures'])) } }),
+    ...(completion && rank === 0 && { completion }),
   };
 }
 

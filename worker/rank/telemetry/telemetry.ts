@@ -70,7 +70,8 @@ export class Telemetry {
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
   #download: Transfer | undefined;
-  #preparation: Pick<WorkerReport, 'tokenizedRows' | 'loading'> = {};
+  #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
+  #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
   /** The steps whose mean loss over all ranks has not arrived yet. That takes up to two heartbeats. */
@@ -143,19 +144,26 @@ export class Telemetry {
       ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
       ...this.#preparation,
+      ...(this.#saving && { saving: this.#saving }),
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
     };
     return this.#run.rank === 0 && (report.totalSteps > 0 || isOfStartup(report)) ? report : undefined;
   }
 
-  progressed({ compilation, tokenizedRows, download, loading }: StartupProgress): void {
+  progressed({ compilation, download, ...preparation }: StartupProgress): void {
     const { log } = this.#context;
+    const { tokenizedRows, estimatedPlans, loading } = preparation;
     if (download) return this.downloading(download);
     if (compilation) this.#compilation.update(compilation);
     if (tokenizedRows !== undefined) log.info(`tokenizing the data: ${tokenizedRows} rows`);
+    if (estimatedPlans !== undefined) log.info(`planning the step: ${estimatedPlans} plans estimated`);
     if (loading) log.info(`read ${loading.tensors} of ${loading.total} initial weights`);
-    if (!this.#ready)
-      this.#preparation = { ...(tokenizedRows !== undefined && { tokenizedRows }), ...(loading && { loading }) };
+    if (!this.#ready) this.#preparation = preparation;
+  }
+
+  /** Undefined once the checkpoint has been written. */
+  saving(progress: WorkerReport['saving']): void {
+    this.#saving = progress;
   }
 
   /** Logs every tenth of a transfer. */
@@ -315,7 +323,7 @@ export class Telemetry {
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
     const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);
-    return watchWrite(write, limitMs, () => {
+    return watchWrite(write.finally(() => this.saving(undefined)), limitMs, () => {
       if (this.#run.overdueCheckpointStep !== undefined) return;
       this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
       this.#run = { ...this.#run, overdueCheckpointStep: step };
@@ -362,7 +370,7 @@ export class Telemetry {
 
   /** Records the directory to which rank 0 exported the model. */
   exported(outputPath: string | undefined): void {
-    this.#download = undefined;
+    this.#download = this.#saving = undefined;
     if (outputPath !== undefined) this.#run = { ...this.#run, model: outputPath };
   }
 
