@@ -1,8 +1,10 @@
 import { z } from 'zod';
+import { dataScope } from '../data/scope.ts';
 import { openFiles } from '../data/shards/files.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
 import {
   Cells,
+  type Chat,
   columnsOf,
   type Document,
   detectFormat,
@@ -42,12 +44,21 @@ const text = textData<Parameters>({
 
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
 export default defineTraining({
-  parameters: schema.superRefine(checkValidation),
+  parameters: schema.superRefine(checkValidation).refine(({ validationSplit, prompts }) => validationSplit !== 0 || !prompts?.length, {
+    path: ['prompts'],
+    error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
+  }),
   model: async (tf, parameters) =>
     build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: parameters.packing }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
-  data: text.training,
+  data: async (context) => {
+    const dataset = await text.training(context);
+    const message = 'validation data: none, and so no completions, as validationSplit is 0';
+    if (context.parameters.validationSplit === 0)
+      dataScope().summaries.set(message, { message, warning: undefined, sample: undefined });
+    return dataset;
+  },
   maxSkippedSamples,
   validation: {
     data: text.validation,
@@ -73,7 +84,11 @@ async function completions(parameters: Parameters): Promise<CompletionOptions> {
   if (documents[0]?.kind !== 'chat') return options;
   const template = new ChatTemplate(tokenizer.chatTemplate!, tokenizer);
   const encode = (content: string) => {
-    const prompt = template.render([{ role: 'user', content }], {}, true);
+    // A prompt from the data keeps the system prompt and the tools of its row.
+    const chat = documents.find((each) => each.kind === 'chat' && promptOf(each) === content) as Chat | undefined;
+    const { turns = [], variables = {} } = chat ?? {};
+    const system = turns.slice(0, 1).flatMap(({ message }) => (/system|developer/.test(message.role) ? message : []));
+    const prompt = template.render([...system, { role: 'user', content }], variables, true);
     return tokenizer.encode(prompt, { addSpecialTokens: false });
   };
   return { ...options, tokenizer: { ...tokenizer, encode } };

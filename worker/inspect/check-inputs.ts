@@ -110,7 +110,7 @@ async function checkWeights(
  * Runs `check`. If a file or server is unavailable locally, returns the reason instead of throwing, since workers may
  * have access.
  */
-async function unavailableReason(check: () => Promise<void>): Promise<string | undefined> {
+export async function unavailableReason(check: () => Promise<void>): Promise<string | undefined> {
   try {
     await check();
     return undefined;

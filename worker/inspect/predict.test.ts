@@ -66,6 +66,14 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     await assert.rejects(validate([-1, -1]), /all rows of the validation data have the label -1/);
   });
 
+  it('plans without absent data, but not with invalid data', async () => {
+    const data = { path: join(folder, 'a.jsonl'), columns: { text: 'body' } };
+    const plan = () => dryRun('causal-lm', 'qwen3', { data, sequenceLength: 8 }, {}, { checksInputs: false });
+    await plan();
+    writeFileSync(data.path, '{"text": "a"}');
+    await assert.rejects(plan(), /columns.text is body, but/);
+  });
+
   it('tells a glob in a missing directory from one that matches nothing', async () => {
     const validate = (glob: string) => dryRun('dpo', 'qwen3', { data: join(folder, glob) }, {}, { checksInputs: true });
     assert.match((await validate('absent/*.jsonl')).skipped.join(), /^its data was not checked: ENOENT/);

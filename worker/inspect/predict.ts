@@ -47,11 +47,12 @@ import { programDirectory } from '../program/directory.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
+import { ProgramError } from '../program/program-error.ts';
 import { singleRankReducer } from '../step/gradient-reducer.ts';
 import { runTraining } from '../step/run.ts';
 import { resolveLocation } from '../storage/location.ts';
 import { checkEpochs } from '../validation/schedule.ts';
-import { checkInputs, type InputCheck } from './check-inputs.ts';
+import { checkInputs, type InputCheck, unavailableReason } from './check-inputs.ts';
 import {
   DryRunError,
   type DryRunOptions,
@@ -241,14 +242,17 @@ function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingPro
   return Object.fromEntries(parts) as TrainingProgram;
 }
 
-/** Opens a program's data and reads its first batch. Returns undefined if it is unavailable locally. */
+/** Opens a program's data and reads its first batch. Returns undefined if it is unavailable locally, but not invalid. */
 async function dataOf(
   program: TrainingProgram,
   context: Omit<DataContext<unknown>, 'tf'>,
   onActivity: OnActivity,
 ): Promise<ProgramData | undefined> {
   const progress = (rows: number) => onActivity(`tokenizing the data, ${rows} rows`);
-  return await ProgramData.open(program, context, { progress }).catch(() => undefined);
+  return await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
+    if (error instanceof ProgramError && error.code === 'badBatch') await unavailableReason(() => Promise.reject(error));
+    return undefined;
+  });
 }
 
 interface WorkersEngine {

@@ -180,7 +180,7 @@ export class ChatTemplate {
     const calls = (original.tool_calls ?? []).flatMap(({ function: called }) => [
       called.name,
       // A template may escape a value, but not its words.
-      ...Object.entries<unknown>(called.arguments ?? {})
+      ...Object.entries<unknown>(called.arguments)
         .flat()
         .flatMap((each) => (typeof each === 'string' ? (each.slice(0, 64).match(/\w+/g) ?? []) : [])),
     ]);
@@ -300,7 +300,7 @@ function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialec
   const calls = hasTextArguments && {
     tool_calls: message.tool_calls?.map((call) => ({
       ...call,
-      function: { ...call.function, arguments: toJson({ value: call.function.arguments ?? {} }) },
+      function: { ...call.function, arguments: toJson({ value: call.function.arguments }) },
     })),
   };
   const plain = { ...rest, ...(message.tool_calls && calls) } as Message;

@@ -286,6 +286,8 @@ describe('Chats and completions', () => {
       { role: 'assistant', tool_calls: [{ function: call }] },
       { role: 'assistant', content: null, tool_calls: [{ function: { ...call, arguments: '{"city":"Oslo"}' } }] },
       { from: 'function_call', value: JSON.stringify(call) },
+      { role: 'assistant', tool_calls: [{ name: call.name, parameters: call.arguments }] },
+      { role: 'assistant', tool_calls: [{ name: call.name, args: call.arguments, id: '1' }] },
     ]) {
       const conversations = [{ from: 'human', value: 'a' }, answer, { from: 'observation', value: '3' }, assistant];
       assert.deepEqual(await textsOf([{ conversations }]), [`${expected}t:3</s>a:⟦dog</s>⟧`]);
@@ -294,6 +296,18 @@ describe('Chats and completions', () => {
       texts: [expected, 'u:a</s>a:⟦price{"ticker": "ABC"}</s>⟧'],
       unused: ['id'],
     });
+  });
+
+  it('keep every field of a tool and its result, and give a call without arguments an empty object', async () => {
+    const calling = { role: 'assistant', function_call: { name: 'f' } };
+    const rowWith = (content: unknown) => ({
+      tools: ['{"name":"f"}'],
+      messages: [user, calling, { role: 'function', content }, assistant],
+    });
+    assert.deepEqual(await textsOf([rowWith('3')], { chatTemplate: `{{ tools | tojson }}${short}` }), [
+      '[{"name": "f"}]u:cat</s>a:⟦f{}</s>⟧t:3</s>a:⟦dog</s>⟧',
+    ]);
+    await assert.rejects(textsOf([rowWith({ value: '3', unit: 'C' })]), /an object without a type; write it as/);
   });
 
   it('do not train what the data marks, and list the columns and keys that have no effect', async () => {

@@ -55,7 +55,7 @@ export interface CorpusRequest {
 }
 
 /** Increases whenever the same rows and settings may give other tokens or labels. */
-export const encodingVersion = 2;
+export const encodingVersion = 3;
 
 /** Smaller files are tokenized faster than a thread starts. */
 const minCachedBytes = 256 << 10;

@@ -147,7 +147,9 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   if (cells.has('chosen') && cells.has('rejected'))
     throw new ProgramError('badBatch', 'the rows are preference pairs; use the program dpo');
   const expected = 'messages, prompt and completion, instruction and output, or text';
-  throw new Error(`the row has the columns ${textOf(cells.names)}, but needs ${expected}`);
+  // Only the sources of built-in programs have this option.
+  const advice = 'columns' in options ? '; to use other names, set data: { path, columns: { prompt: NAME, … } }' : '';
+  throw new Error(`the row has the columns ${textOf(cells.names)}, but needs ${expected}${advice}`);
 }
 
 /** Throws if the row does not have the format. */
@@ -264,7 +266,7 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   if (!isRecord(others)) throw cells.error('chat_template_kwargs', 'is not an object');
   // ShareGPT lists only the functions' schemas.
   const isBare = (tool: unknown) => cells.has('conversations') && isRecord(tool) && !('function' in tool);
-  const tools = cells.list('tools').map((tool) => (isBare(tool) ? { type: 'function', function: tool } : tool));
+  const tools = cells.list('tools').map(jsonOf).map((tool) => (isBare(tool) ? { type: 'function', function: tool } : tool));
   return { kind: 'chat', turns, variables: { ...(tools.length > 0 && { tools }), ...others } };
 }
 

@@ -4,7 +4,7 @@ import { textOf } from '../../program/program-error.ts';
 
 /** In the form of transformers, whichever form the data has. */
 export interface ToolCall {
-  readonly function: { readonly name: string; readonly arguments?: Readonly<Record<string, unknown>> };
+  readonly function: { readonly name: string; readonly arguments: Readonly<Record<string, unknown>> };
 }
 
 /** In the form of transformers, whichever form the data has. Other keys are passed on to the template. */
@@ -29,7 +29,8 @@ const shareGptRoles = new Map<unknown, string>([
   ['human', 'user'],
   ['gpt', 'assistant'],
   ['function_call', 'assistant'],
-  ['observation', 'tool'],
+  // The last three are from OpenAI's older format, Llama 3 and Glaive.
+  ...['observation', 'function', 'ipython', 'function_response'].map((role) => [role, 'tool'] as const),
 ]);
 
 /** As in Axolotl, ms-swift, OpenAI's format and LLaMA-Factory. */
@@ -112,6 +113,9 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isRecord(part) ? part : ({ text: part } as Fields);
+    // Such as the result of a tool, of which only one field would remain.
+    if (isRecord(part) && !('type' in part) && Object.keys(part).join() !== 'text')
+      throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;
     const kind = partKinds.get(type);
     if (type === 'tool_call') result.calls = result.calls.concat(jsonOf(body));
@@ -126,11 +130,11 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
 /** Templates expect the arguments as an object, and would encode OpenAI's string of JSON a second time. */
 function callOf(given: unknown, name: string): ToolCall {
   const call = isRecord(given) && 'function' in given ? given : { type: 'function', function: given };
-  const called = call['function'];
-  if (!isRecord(called) || typeof called['name'] !== 'string')
+  // Llama 3, LangChain and Anthropic have other names for the arguments.
+  const { parameters, args, input, ...called } = isRecord(call['function']) ? call['function'] : {};
+  if (typeof called['name'] !== 'string')
     throw new Error(`a tool call of ${name} has no name: ${textOf(given)}`);
-  if (!('arguments' in called)) return call as unknown as ToolCall;
-  const values = jsonOf(called['arguments']) ?? {};
+  const values = jsonOf(called['arguments'] ?? parameters ?? args ?? input) ?? {};
   if (!isRecord(values))
     throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
   if (hasRoundedInteger(values))
