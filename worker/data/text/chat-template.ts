@@ -133,7 +133,7 @@ export class ChatTemplate {
       const generation = this.#generation(messages, at, message, variables);
       const { prompt, completion } = generation;
       const open = sequences.at(-1);
-      const previous = open && prompt.startsWith(open.text) ? sequences.pop() : undefined;
+      const previous = open && beginsWith(prompt, open.text) ? sequences.pop() : undefined;
       // A template may escape or edit a message, so one that does not occur is rendered again with a mark.
       const offsetOf = (index: number) =>
         this.render(marked(messages.slice(0, at), index), variables, true).indexOf(mark);
@@ -155,7 +155,7 @@ export class ChatTemplate {
     if (last === undefined || isAnswer.includes(true, next)) return sequences;
     // What follows the last answer stays, as in transformers.
     const whole = next === turns.length ? last.text + suffix : this.render(messages, variables);
-    if (!whole.startsWith(last.text)) return sequences;
+    if (!beginsWith(whole, last.text)) return sequences;
     if (trainsAllRoles && turns.slice(next).every(({ isTrained }) => isTrained))
       last.spans.push([last.text.length, whole.length]);
     last.text = whole;
@@ -180,7 +180,7 @@ export class ChatTemplate {
     const calls = (original.tool_calls ?? []).flatMap(({ function: called }) => [
       called.name,
       // A template may escape a value, but not its words.
-      ...Object.entries<unknown>(called.arguments)
+      ...Object.entries<unknown>(called.arguments ?? {})
         .flat()
         .flatMap((each) => (typeof each === 'string' ? (each.slice(0, 64).match(/\w+/g) ?? []) : [])),
     ]);
@@ -207,7 +207,7 @@ export class ChatTemplate {
       if (text.includes(mark) && !messages[at]!.tool_calls) return { prompt: text.split(mark)[0]!, completion };
     }
     const [prompt, whole] = renderBoth(messages);
-    if (whole.startsWith(prompt)) return { prompt, completion: whole.slice(prompt.length) };
+    if (beginsWith(whole, prompt)) return { prompt, completion: whole.slice(prompt.length) };
     // The texts may differ much earlier: Mistral 7B has the system prompt only in a last message. So they are compared
     // from the previous message on.
     const [cue, turn] = renderBoth(marked(messages, at - 1)).map((text) => text.slice(text.lastIndexOf(mark) + 1));
@@ -278,6 +278,9 @@ export class ChatTemplate {
 
 const leftOut = (part: string) => new Error(`the chat template leaves out ${part}, or changes it; ${advice}`);
 
+/** V8's `startsWith` compares one character at a time. */
+export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;
+
 /** Templates trim texts, and some normalize their line breaks. */
 function has(text: string, part: string): boolean {
   return text.includes(part.trim()) || text.replaceAll(/\s/g, '').includes(part.replaceAll(/\s/g, ''));
@@ -300,7 +303,7 @@ function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialec
   const calls = hasTextArguments && {
     tool_calls: message.tool_calls?.map((call) => ({
       ...call,
-      function: { ...call.function, arguments: toJson({ value: call.function.arguments }) },
+      function: { ...call.function, arguments: toJson({ value: call.function.arguments ?? {} }) },
     })),
   };
   const plain = { ...rest, ...(message.tool_calls && calls) } as Message;

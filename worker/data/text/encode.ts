@@ -1,6 +1,6 @@
 import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { ChatTemplate, type LabelledText, type Span, type TemplateTokens } from './chat-template.ts';
+import { beginsWith, ChatTemplate, type LabelledText, type Span, type TemplateTokens } from './chat-template.ts';
 import {
   Cells,
   type Chat,
@@ -33,6 +33,12 @@ export interface EncodedRow {
   unused: string[];
 }
 
+/** A text from one special token to the next. No tokens merge across its ends. */
+interface Piece {
+  text: string;
+  ids: number[];
+}
+
 /** The characters of text after which the cache of tokenized pieces is emptied. */
 const maxCachedLength = 1 << 21;
 
@@ -46,6 +52,8 @@ export class Encoder {
   /** Headers, system prompts and tools recur in all chats, and earlier turns in all sequences of one. */
   readonly #pieces = new Map<string, number[]>();
   #cachedLength = 0;
+  /** The pieces of the previous sequence, with which the next one of its chat begins. */
+  #previous: Piece[] = [];
 
   constructor(tokenizer: Tokenizer, settings: EncodeSettings) {
     this.#tokenizer = tokenizer;
@@ -88,9 +96,11 @@ export class Encoder {
       throw new Error('the row has no trainable tokens');
     const { vocabSize = Infinity } = this.#settings;
     for (const tokens of sequences) {
-      const unknown = tokens.find((token) => (token & ~labelBit) >= vocabSize);
-      if (unknown !== undefined)
-        throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown & ~labelBit])}`);
+      for (let at = 0; at < tokens.length; at++) {
+        const id = tokens[at]! & ~labelBit;
+        if (id >= vocabSize)
+          throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([id])}`);
+      }
     }
     return sequences;
   }
@@ -113,30 +123,49 @@ export class Encoder {
     return this.#template.sequences(chat, !assistantOnlyLoss).map((sequence) => this.#tokenize(sequence));
   }
 
-  /** Labels the tokens that overlap a span, as in transformers. No tokens merge across a special one. */
+  /** Labels the tokens that overlap a span, as in transformers. */
   #tokenize({ text, spans }: LabelledText): Uint32Array {
-    if ((this.#cachedLength += checked(text).length) > maxCachedLength) {
-      this.#pieces.clear();
-      this.#cachedLength = 0;
-    }
-    const boundary = sourceOf(this.#tokenizer)?.boundary;
-    const [ids, tokenSpans]: [number[], Span[]] = [[], []];
-    let offset = 0;
-    for (const piece of boundary ? text.split(boundary) : [text]) {
+    const pieces = (this.#previous = this.#piecesOf(checked(text)));
+    const tokens = new Uint32Array(pieces.reduce((sum, { ids }) => sum + ids.length, 0));
+    let [offset, count] = [0, 0];
+    for (const { text: piece, ids } of pieces) {
+      tokens.set(ids, count);
       for (const [start, end] of spans) {
         if (end <= offset || start >= offset + piece.length) continue;
         const [first, last] = [this.#locate(piece, start - offset), this.#locate(piece, end - offset)];
-        tokenSpans.push([ids.length + first.index, ids.length + last.index + Number(last.isInside)]);
+        for (let at = first.index; at < last.index + Number(last.isInside); at++) tokens[count + at]! |= labelBit;
       }
-      for (const id of this.#idsOf(piece)) ids.push(id);
       offset += piece.length;
+      count += ids.length;
     }
-    return labelled(ids, tokenSpans);
+    return tokens;
+  }
+
+  #piecesOf(text: string): Piece[] {
+    let offset = 0;
+    const kept: Piece[] = [];
+    for (const piece of this.#previous) {
+      if (!beginsWith(text, piece.text, offset)) break;
+      offset += piece.text.length;
+      kept.push(piece);
+    }
+    // The last one may be longer in this text.
+    const rest = text.slice(offset - (kept.pop()?.text.length ?? 0));
+    const boundary = sourceOf(this.#tokenizer)?.boundary;
+    return kept.concat(
+      (boundary ? rest.split(boundary) : [rest]).map((each) => ({ text: each, ids: this.#idsOf(each) })),
+    );
   }
 
   #idsOf(piece: string): number[] {
-    if (!this.#pieces.has(piece)) this.#pieces.set(piece, this.#tokenizer.encode(piece, { addSpecialTokens: false }));
-    return this.#pieces.get(piece)!;
+    let ids = this.#pieces.get(piece);
+    if (ids !== undefined) return ids;
+    if ((this.#cachedLength += piece.length) > maxCachedLength) {
+      this.#pieces.clear();
+      this.#cachedLength = 0;
+    }
+    this.#pieces.set(piece, (ids = this.#tokenizer.encode(piece, { addSpecialTokens: false })));
+    return ids;
   }
 
   /** The token at an offset. The tokenizer gives no offsets, so the text before it is tokenized again. */
@@ -168,10 +197,8 @@ export class Encoder {
 
 /** The index of the first token that is predicted, or 0 if there is none. Nothing predicts the token at index 0. */
 export function firstLabelOf(tokens: Uint32Array): number {
-  return Math.max(
-    0,
-    tokens.findIndex((token, at) => at > 0 && token >= labelBit),
-  );
+  for (let at = 1; at < tokens.length; at++) if (tokens[at]! & labelBit) return at;
+  return 0;
 }
 
 function labelled(ids: readonly number[], spans: readonly Span[]): Uint32Array {

@@ -3,9 +3,7 @@ import * as library from '@huggingface/jinja';
 /** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
 interface Jinja {
   Template: new (source: string) => { parsed: unknown };
-  Environment: new (
-    parent?: unknown,
-  ) => { set(name: string, value: unknown): Value; setVariable(name: string, value: Value): void };
+  Environment: new (parent?: unknown) => Scope;
   Interpreter: new (
     environment: unknown,
   ) => {
@@ -16,7 +14,18 @@ interface Jinja {
     applyFilter(operand: Value, filter: Node, environment: unknown): Value;
   };
 }
-interface Node {
+interface Scope {
+  set(name: string, value: unknown): Value;
+  setVariable(name: string, value: Value): void;
+  lookupVariable(name: string): Value;
+  tests: Map<unknown, (operand: Value) => boolean>;
+}
+interface Node
+  extends Partial<Record<'left' | 'right' | 'operator' | 'object' | 'property' | 'operand' | 'test', Node>> {
+  computed?: boolean;
+  negate?: boolean;
+  /** The result of {@link compile}. */
+  run?: Run;
   type: string;
   value?: unknown;
   callee?: { value?: unknown; object?: Node; property?: Node };
@@ -24,7 +33,12 @@ interface Node {
   body?: Node[];
 }
 interface Value {
+  type: string;
   value?: { length?: number } | null;
+  __bool__(): Value;
+  /** Of `loop`, whose `value` is a Map that the library builds anew in each iteration. */
+  iteration?: number;
+  length?: number;
 }
 const { Template, Environment, Interpreter } = library as unknown as Jinja;
 
@@ -42,11 +56,24 @@ class BoundedInterpreter extends Interpreter {
   #evaluations = 0;
 
   override evaluate(node: Node | undefined, environment: unknown): Value {
+    this.count();
+    return node === undefined
+      ? super.evaluate(node, environment)
+      : (node.run ??= compile(node))(this, environment as Scope);
+  }
+
+  count(): void {
     if (++this.#evaluations > maxEvaluations) throw new RangeError(`it takes more than ${maxEvaluations} steps`);
-    const result = this.#strip(node, environment) ?? super.evaluate(node, environment);
+  }
+
+  checked(result: Value): Value {
     if ((result.value?.length ?? 0) > (Array.isArray(result.value) ? maxRange : maxStringLength))
       throw new RangeError('it builds a value that is too large');
     return result;
+  }
+
+  interpret(node: Node, environment: unknown): Value {
+    return this.checked(this.#strip(node, environment) ?? super.evaluate(node, environment));
   }
 
   override renderFor(node: Node, environment: unknown): string {
@@ -93,6 +120,63 @@ class BoundedInterpreter extends Interpreter {
 /** The library does not export the classes of its values. */
 const like = (model: Value, value: unknown) => new (model.constructor as new (value: unknown) => Value)(value);
 const emptyList = new Environment().set('list', []);
+
+const [no, yes, zero] = [convert(false), convert(true), convert(0)];
+
+type Run = (interpreter: BoundedInterpreter, scope: Scope) => Value;
+/** Lets the library finish an expression whose operands have been evaluated. */
+const known = (value: Value): Node => ({ type: '', run: () => value });
+
+/** A chat takes a number of evaluations that is quadratic in its length, so the common ones bypass the library. */
+function compile(node: Node): Run {
+  const interpret: Run = (interpreter, scope) => interpreter.interpret(node, scope);
+  const { type, operator, property, computed } = node;
+  const name = String((operator ?? property ?? node.test ?? node).value);
+  switch (type) {
+    case 'StringLiteral':
+    case 'IntegerLiteral':
+      return known(convert(node.value)).run!;
+    case 'Identifier':
+      return (_, scope) => scope.lookupVariable(name);
+    case 'TestExpression': {
+      const [operand, test, negate] = [node.operand, globalScope.tests.get(name), node.negate === true];
+      return test
+        ? (interpreter, scope) => (test(interpreter.evaluate(operand, scope)) === negate ? no : yes)
+        : interpret;
+    }
+    case 'MemberExpression': {
+      if (property!.type !== (computed ? 'StringLiteral' : 'Identifier')) return interpret;
+      const run = compile(node.object!);
+      return (interpreter, scope) => {
+        interpreter.count();
+        const object = run(interpreter, scope);
+        const { iteration } = object;
+        if (iteration !== undefined && name === 'index0') return like(zero, iteration);
+        if (iteration !== undefined && (name === 'first' || name === 'last'))
+          return iteration === (name === 'first' ? 0 : object.length! - 1) ? yes : no;
+        const found = object.value instanceof Map ? (object.value.get(name) as Value | undefined) : undefined;
+        return found ?? interpreter.interpret({ type, computed, property, object: known(object) } as Node, scope);
+      };
+    }
+    case 'BinaryExpression': {
+      if (!['and', 'or', '==', '!=', '+'].includes(name)) return interpret;
+      const [left, right] = [compile(node.left!), compile(node.right!)];
+      return (interpreter, scope) => {
+        interpreter.count();
+        const a = left(interpreter, scope);
+        if (name === 'and' || name === 'or')
+          return Boolean(a.__bool__().value) === (name === 'and') ? right(interpreter, scope) : a;
+        const b = right(interpreter, scope);
+        if (typeof a.value !== 'string' || typeof b.value !== 'string')
+          return interpreter.interpret({ type, operator, left: known(a), right: known(b) } as Node, scope);
+        if (name === '+') return interpreter.checked(like(a, a.value + b.value));
+        return (a.value === b.value) === (name === '==') ? yes : no;
+      };
+    }
+    default:
+      return interpret;
+  }
+}
 
 function convert(value: unknown): Value {
   if (Array.isArray(value)) return like(emptyList, value.map(convert));
