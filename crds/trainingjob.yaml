@@ -943,7 +943,7 @@ spec:
                       format: date-time
                 preparation:
                   type: object
-                  description: "Tokenizing of text, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed."
+                  description: "Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed."
                   required:
                     - attempt
                     - time
@@ -956,10 +956,19 @@ spec:
                     tokenizedRows:
                       type: integer
                       format: int64
+                    estimatedPlans:
+                      type: integer
+                      format: int64
                     downloadedBytes:
                       type: integer
                       format: int64
+                    totalBytes:
+                      type: integer
+                      format: int64
                     loadedTensors:
+                      type: integer
+                      format: int64
+                    totalTensors:
                       type: integer
                       format: int64
                     time:
@@ -1089,6 +1098,10 @@ spec:
                       type: string
                       description: A decimal number encoded as a string.
                       maxLength: 32
+                    remainingSeconds:
+                      type: string
+                      description: Estimated time until the last step.
+                      maxLength: 32
                     firstStepSeconds:
                       type: string
                       description: Elapsed time of the first step after compilation, while it runs.
@@ -1150,6 +1163,19 @@ spec:
                     weightsDigest:
                       type: string
                       maxLength: 128
+                    saving:
+                      type: object
+                      description: Progress of rank 0 while it writes its part of a large checkpoint.
+                      required:
+                        - bytes
+                        - totalBytes
+                      properties:
+                        bytes:
+                          type: integer
+                          format: int64
+                        totalBytes:
+                          type: integer
+                          format: int64
                     export:
                       type: object
                       description: Progress of rank 0 while it exports a large model, after the last step.

@@ -259,7 +259,14 @@ describe('hayate @integration', () => {
 
   it('ends quietly if its output is closed', async () => {
     const file = manifest('small', 'steps');
-    for (const args of [['help'], ['--version'], ['init', 'project'], ['validate', file], ['plan', file], ['run', file]]) {
+    for (const args of [
+      ['help'],
+      ['--version'],
+      ['init', 'project'],
+      ['validate', file],
+      ['plan', file],
+      ['run', file],
+    ]) {
       const { child, ended } = begin(args);
       child.stdout?.destroy();
       assert.equal((await ended).err, '', args[0]);

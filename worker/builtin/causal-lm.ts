@@ -44,10 +44,12 @@ const text = textData<Parameters>({
 
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
 export default defineTraining({
-  parameters: schema.superRefine(checkValidation).refine(({ validationSplit, prompts }) => validationSplit !== 0 || !prompts?.length, {
-    path: ['prompts'],
-    error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
-  }),
+  parameters: schema
+    .superRefine(checkValidation)
+    .refine(({ validationSplit, prompts }) => validationSplit !== 0 || !prompts?.length, {
+      path: ['prompts'],
+      error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
+    }),
   model: async (tf, parameters) =>
     build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: parameters.packing }),
   loss: 'sparseSoftmaxCrossEntropy',

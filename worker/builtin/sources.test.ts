@@ -142,10 +142,18 @@ describe('the sources of a built-in program', function () {
         /nothing is left of training data 1 .*held out; .* validationSplit to 0/,
       ],
       [
-        { data: write('e.jsonl', [false, true].map((label) => ({ prompt: 'a', completion: 'b', label }))) },
+        {
+          data: write(
+            'e.jsonl',
+            [false, true].map((label) => ({ prompt: 'a', completion: 'b', label })),
+          ),
+        },
         /nothing is left of validation data, because all its rows are marked as not trained; raise validationSplit/,
       ],
-      [{ data: write('f.jsonl', [{ question: 'a', answer: 'b' }]) }, /has the columns .*question.* set data: \{ path, columns/],
+      [
+        { data: write('f.jsonl', [{ question: 'a', answer: 'b' }]) },
+        /has the columns .*question.* set data: \{ path, columns/,
+      ],
       [{ data: [path, write('c.jsonl', [])] }, /no samples in \S+c.jsonl/],
       [
         { data: write('d.jsonl', [{ conversations: [user], chosen: answer('b'), rejected: answer('c') }]) },
@@ -158,13 +166,19 @@ describe('the sources of a built-in program', function () {
       [{ data: path, validationSplit: 3 }, /validation would take 3 of the 3 rows/],
       [{ data: path, validationSplit: 0.5, validationData: path }, /validationSplit: set only it or validationData/],
       [{ data: path, validationSplit: 0, validationEverySteps: 1 }, /turns validation off/],
-      [{ data: path, validationSplit: 0, prompts: ['a'] }, /prompts: completions need validation; set validationSplit to 1/],
+      [
+        { data: path, validationSplit: 0, prompts: ['a'] },
+        /prompts: completions need validation; set validationSplit to 1/,
+      ],
     ] as const)
       await assert.rejects(open(given), error);
   });
 
   it('give the prompts of the completions their system prompt, or say that there are no completions', async () => {
-    const data = write('a.jsonl', ['b', 'c'].map((content) => ({ system: 'x', messages: [user, answer(content)] })));
+    const data = write(
+      'a.jsonl',
+      ['b', 'c'].map((content) => ({ system: 'x', messages: [user, answer(content)] })),
+    );
     const { program } = await open({ data });
     const parameters = parseParameters(program, { model: server.path('model'), data });
     const { tokenizer, prompts } = await program.validation!.completions!(parameters);

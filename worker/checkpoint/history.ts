@@ -116,6 +116,7 @@ export function withValidation(validations: readonly ValidationResult[], found: 
 /** Rounds to four significant digits, which is enough for plotting. */
 export function roundHistory(history: History): History {
   const spans = history.spans.map((each) => ({ ...each }));
-  for (const each of spans) for (const name of spanValues) if (each[name]) each[name] = Number(each[name].toPrecision(4));
+  for (const each of spans)
+    for (const name of spanValues) if (each[name]) each[name] = Number(each[name].toPrecision(4));
   return { ...history, spans };
 }

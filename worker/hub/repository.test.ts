@@ -8,7 +8,6 @@ import { override } from '../engine/override.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { fixture } from '../hugging-face/testing/fine-tune.ts';
 import { commit, HubServer } from '../hugging-face/testing/hub-server.ts';
-import { readWeights } from '../model-files/read-weights.ts';
 import type { Env } from './cache.ts';
 import { type DownloadProgress, openRepository } from './repository.ts';
 
@@ -57,7 +56,7 @@ describe('a model on the Hugging Face Hub', function () {
   });
 
   it('waits for the end of a rate limit, unless its weights are cached', async () => {
-    const { fetch, remote } = await open();
+    const { fetch } = await open();
     await fetch(['config.json']);
     const warnings: string[] = [];
     server.limits.push(1);
@@ -65,7 +64,7 @@ describe('a model on the Hugging Face Hub', function () {
     assert.equal((await open({}, commit)).unavailable, undefined);
     assert.match(warnings.join(), /^waiting 1 s for the rate limit .*; set HF_TOKEN/);
     server.limits.push(1);
-    assert.notDeepEqual(await readWeights(remote!('model.safetensors')!.url, '/'), []);
+    await fetch(['model.safetensors']);
     await download();
     server.limits.push(300);
     await download();

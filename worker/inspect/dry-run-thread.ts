@@ -23,7 +23,12 @@ const request = workerData as DryRunRequest;
 if (!request.options.checksInputs) allowMissingWeights();
 
 try {
-  const report = await predict(request, process.env, (running) => post({ running }), (activity) => post({ activity }));
+  const report = await predict(
+    request,
+    process.env,
+    (running) => post({ running }),
+    (activity) => post({ activity }),
+  );
   await finish({ ok: true, ...report });
 } catch (error) {
   if (!(error instanceof DryRunError)) throw error;

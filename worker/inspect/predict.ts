@@ -89,7 +89,12 @@ export interface DryRunReport extends InputCheck {
  * Loads a job's program, builds its model and plans a step. Throws a DryRunError with the reason if that fails.
  * @param env environment of a worker
  */
-export async function predict(request: DryRunRequest, env: Env, onRunning: OnRunning, onActivity: OnActivity = () => {}): Promise<DryRunReport> {
+export async function predict(
+  request: DryRunRequest,
+  env: Env,
+  onRunning: OnRunning,
+  onActivity: OnActivity = () => {},
+): Promise<DryRunReport> {
   const { spec } = request.job;
   const { gpu } = request.options;
   if (gpu !== undefined) return await predictOn(describedGpu(gpu, spec, env), request, env, onRunning, onActivity);
@@ -250,7 +255,8 @@ async function dataOf(
 ): Promise<ProgramData | undefined> {
   const progress = (rows: number) => onActivity(`tokenizing the data, ${rows} rows`);
   return await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
-    if (error instanceof ProgramError && error.code === 'badBatch') await unavailableReason(() => Promise.reject(error));
+    if (error instanceof ProgramError && error.code === 'badBatch')
+      await unavailableReason(() => Promise.reject(error));
     return undefined;
   });
 }

@@ -49,11 +49,7 @@ export class ModelFiles {
   }
 }
 
-async function openHttp(
-  url: string,
-  timeoutMs: number,
-  buffered: { bytes: number },
-): Promise<ReadableFile> {
+async function openHttp(url: string, timeoutMs: number, buffered: { bytes: number }): Promise<ReadableFile> {
   const unavailable = (cause: Error): never => {
     if ((cause instanceof ProgramError || cause instanceof RequestError) && !cause.retryable) throw cause;
     const why = textOf(cause instanceof ProgramError ? (cause.cause ?? cause) : cause);

@@ -30,7 +30,7 @@ describe('the network of a followed job', () => {
       'gpt2: NCCL uses Socket between 2 nodes, bus bandwidth 1.25 GB/s',
       'gpt2: warning: rank 1 uses TCP sockets',
     ]);
-    assert.deepEqual(linesOf(observeReport(first.state, 'u', report, 0)), []);
+    assert.deepEqual(linesOf(observeReport(first.state, 'u', report)), []);
     assert.deepEqual(linesOf(observeJob(first.state, degraded)), []);
   });
 

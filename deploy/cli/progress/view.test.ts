@@ -362,6 +362,7 @@ describe('finishedEvent', () => {
       accuracy: 0.9787,
       validation: { step: 400, metrics: { loss: 0.0812, accuracy: 0.9787 } },
       best: null,
+      completion: null,
       stoppedEarly: null,
       ranks: [0, 1, 2, 3].map((r) => ({ rank: r, weightsDigest: '13703473a104a46fcdbfc0dc' })),
       communication: {

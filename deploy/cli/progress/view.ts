@@ -1,5 +1,18 @@
-import { describeTransfer, isOfStartup, type Network, type Transfer } from '@hayate/crds/worker-config.ts';
-import { digits, formatBytes, formatMetric, formatRate, formatSeconds, formatValidation } from '@hayate/worker/format.ts';
+import {
+  describeTransfer,
+  isOfStartup,
+  type Network,
+  type Transfer,
+  type WorkerReport,
+} from '@hayate/crds/worker-config.ts';
+import {
+  digits,
+  formatBytes,
+  formatMetric,
+  formatRate,
+  formatSeconds,
+  formatValidation,
+} from '@hayate/worker/format.ts';
 import { count, formatRoundedSeconds } from '../format.ts';
 import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
 
@@ -43,7 +56,8 @@ function cut(line: string, columns: number): string {
 export function plainProgress(state: JobState): string | undefined {
   const { step = 0, firstStepSeconds = 0 } = state.report ?? {};
   const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds > 1);
-  const text = isTraining ? fields(state).join(', ') : startupOf(state)?.text;
+  // The job's condition already gives a line for each executable.
+  const text = isTraining ? fields(state).join(', ') : startupOf(state, { compilation: undefined })?.text;
   return text && `${state.name}: ${text}`;
 }
 
@@ -75,9 +89,12 @@ function transferText(transfer: Transfer): string {
 }
 
 /** What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar. */
-function startupOf({ phase, report }: JobState): { text: string; share: number | undefined } | undefined {
+function startupOf(
+  { phase, report }: JobState,
+  omitted: Partial<WorkerReport> = {},
+): { text: string; share: number | undefined } | undefined {
   if (phase !== 'Starting' || report === undefined) return undefined;
-  const { compilation, download, loading, estimatedPlans, tokenizedRows } = report;
+  const { compilation, download, loading, estimatedPlans, tokenizedRows } = { ...report, ...omitted };
   const activities: [text: string, share?: number][] = [];
   if (compilation && compilation.done < compilation.total) {
     const { done, total, seconds } = compilation;
@@ -88,9 +105,15 @@ function startupOf({ phase, report }: JobState): { text: string; share: number |
   if (download && download.bytes < download.totalBytes)
     activities.push([transferText(download), download.bytes / download.totalBytes]);
   else if (loading)
-    activities.push([`loading the weights, ${loading.tensors}/${loading.total} tensors`, loading.tensors / loading.total]);
+    activities.push([
+      `loading the weights, ${loading.tensors}/${loading.total} tensors`,
+      loading.tensors / loading.total,
+    ]);
   if (activities.length === 0) return undefined;
-  return { text: activities.map(([text]) => text).join('; '), share: activities.length === 1 ? activities[0]![1] : undefined };
+  return {
+    text: activities.map(([text]) => text).join('; '),
+    share: activities.length === 1 ? activities[0]![1] : undefined,
+  };
 }
 
 function waitingText(state: JobState): string {

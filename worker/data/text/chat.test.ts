@@ -298,8 +298,8 @@ describe('Chats and completions', () => {
     });
   });
 
-  it('keep every field of a tool and its result, and give a call without arguments an empty object', async () => {
-    const calling = { role: 'assistant', function_call: { name: 'f' } };
+  it('keep every field of a tool and its result', async () => {
+    const calling = { role: 'assistant', function_call: { name: 'f', arguments: '' } };
     const rowWith = (content: unknown) => ({
       tools: ['{"name":"f"}'],
       messages: [user, calling, { role: 'function', content }, assistant],

@@ -266,7 +266,10 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   if (!isRecord(others)) throw cells.error('chat_template_kwargs', 'is not an object');
   // ShareGPT lists only the functions' schemas.
   const isBare = (tool: unknown) => cells.has('conversations') && isRecord(tool) && !('function' in tool);
-  const tools = cells.list('tools').map(jsonOf).map((tool) => (isBare(tool) ? { type: 'function', function: tool } : tool));
+  const tools = cells
+    .list('tools')
+    .map(jsonOf)
+    .map((tool) => (isBare(tool) ? { type: 'function', function: tool } : tool));
   return { kind: 'chat', turns, variables: { ...(tools.length > 0 && { tools }), ...others } };
 }
 

@@ -4,7 +4,7 @@ import { textOf } from '../../program/program-error.ts';
 
 /** In the form of transformers, whichever form the data has. */
 export interface ToolCall {
-  readonly function: { readonly name: string; readonly arguments: Readonly<Record<string, unknown>> };
+  readonly function: { readonly name: string; readonly arguments?: Readonly<Record<string, unknown>> };
 }
 
 /** In the form of transformers, whichever form the data has. Other keys are passed on to the template. */
@@ -132,9 +132,10 @@ function callOf(given: unknown, name: string): ToolCall {
   const call = isRecord(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.
   const { parameters, args, input, ...called } = isRecord(call['function']) ? call['function'] : {};
-  if (typeof called['name'] !== 'string')
-    throw new Error(`a tool call of ${name} has no name: ${textOf(given)}`);
-  const values = jsonOf(called['arguments'] ?? parameters ?? args ?? input) ?? {};
+  if (typeof called['name'] !== 'string') throw new Error(`a tool call of ${name} has no name: ${textOf(given)}`);
+  const other = parameters ?? args ?? input;
+  if (!('arguments' in called) && other === undefined) return call as unknown as ToolCall;
+  const values = jsonOf(called['arguments'] ?? other) ?? {};
   if (!isRecord(values))
     throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
   if (hasRoundedInteger(values))

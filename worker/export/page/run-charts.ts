@@ -1,5 +1,13 @@
 import { downsample, type History, type Span, type ValidationResult } from '../../checkpoint/history.ts';
-import { formatBytes, formatInteger, formatMetric, formatPercent, formatRate, formatSeconds, isAccuracy } from '../../format.ts';
+import {
+  formatBytes,
+  formatInteger,
+  formatMetric,
+  formatPercent,
+  formatRate,
+  formatSeconds,
+  isAccuracy,
+} from '../../format.ts';
 import type { StepMemory } from '../../memory/profile.ts';
 import type { Chart } from './chart.ts';
 import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';

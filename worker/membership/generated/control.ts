@@ -241,8 +241,10 @@ export interface StepTotals {
 }
 
 export interface CoordinatorHeartbeat {
-  /** Mean loss over all ranks, for the latest step that all have reported. */
-  readonly loss?: number | undefined;
+  /** The latest step that all ranks have reported. */
+  readonly step: number;
+  /** Mean losses over all ranks since the last heartbeat. The last one belongs to `step`. */
+  readonly losses: readonly number[];
 }
 
 /** Terminates the attempt. */
@@ -2175,13 +2177,20 @@ export const StepTotals: MessageFns<StepTotals> = {
 };
 
 function createBaseCoordinatorHeartbeat(): CoordinatorHeartbeat {
-  return { loss: undefined };
+  return { step: 0, losses: [] };
 }
 
 export const CoordinatorHeartbeat: MessageFns<CoordinatorHeartbeat> = {
   encode(message: CoordinatorHeartbeat, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.loss !== undefined) {
-      writer.uint32(9).double(message.loss);
+    if (message.step !== 0) {
+      writer.uint32(8).uint32(message.step);
+    }
+    if (message.losses.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.losses) {
+        writer.double(v);
+      }
+      writer.join();
     }
     return writer;
   },
@@ -2200,12 +2209,30 @@ export const CoordinatorHeartbeat: MessageFns<CoordinatorHeartbeat> = {
         const tag = reader.uint32();
         switch (tag >>> 3) {
           case 1: {
-            if (tag !== 9) {
+            if (tag !== 8) {
               break;
             }
 
-            message.loss = reader.double();
+            message.step = reader.uint32();
             continue;
+          }
+          case 2: {
+            if (tag === 17) {
+              message.losses.push(reader.double());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.losses.push(reader.double());
+              }
+
+              continue;
+            }
+
+            break;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {

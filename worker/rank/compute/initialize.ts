@@ -23,8 +23,8 @@ export interface InitializeRequest {
 interface Sharing {
   /** Set if weights are sharded. This rank then sends the others their parts of what it reads. */
   receivers?: PieceReceivers | undefined;
-  /** This rank's place among those that read the sharded weights. */
-  reader: Shard;
+  /** This rank's place among those that read the sharded weights. Default: the only one. */
+  reader?: Shard;
 }
 
 export interface Initialized {
@@ -62,7 +62,7 @@ export async function initialize(
 async function readShare(
   sources: readonly SourceTensor[],
   state: TrainingState,
-  { receivers, reader }: Sharing,
+  { receivers, reader = wholeTensor }: Sharing,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.

@@ -59,7 +59,7 @@ describe('the files of a model on the Hub', () => {
     assert.deepEqual(downloaded(), []);
     await prefetch(0);
     const names = downloaded();
-    assert.deepEqual([await (await prefetch(0)).fetch(), downloaded(), names.length], [names, names, 2]);
+    assert.deepEqual([(await (await prefetch(0)).fetch()).sort(), downloaded(), names.length], [names, names, 2]);
     assert.equal(peer.canShareReading(names, stateOf('w')), true);
     assert.equal(peer.canShareReading(names, stateOf('adapter')), false);
     process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
@@ -73,7 +73,7 @@ describe('the files of a model on the Hub', () => {
     writeFileSync(`${attempt}/${checkpointName(5)}`, '');
     const files = await prefetch(0);
     assert.deepEqual(downloaded(), []);
-    assert.deepEqual(await files.fetch(), downloaded());
+    assert.deepEqual((await files.fetch()).sort(), downloaded());
   });
 
   it('fail the attempt if their checksum is wrong', async () => {

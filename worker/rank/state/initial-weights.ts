@@ -93,7 +93,8 @@ export async function initializeWeights(
   const allGather = async <T>(own: T) =>
     (await group?.allGather('initialized', JSON.stringify(own)))?.map((text) => JSON.parse(text) as T) ?? [own];
   const [files = []] = await allGather((rank === 0 && (await pretrained?.fetch())) || []);
-  const reads = rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(files, state) ?? true));
+  const reads =
+    rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(files, state) ?? true));
   const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
   const reader = { index: readers.indexOf(rank), count: readers.length };
   const initialWeights = { source, context: places, receivers: group?.receivers, reader };

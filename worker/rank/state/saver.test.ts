@@ -41,7 +41,10 @@ describe('Saver with a state buffer', function () {
     const state = allocateState(layout);
     await saver.begin({});
     saver.setModel(undefined, { tensors: state.frozen! });
-    for (const [step, totalBytes] of [[1, 20_000_012], [2, 20_000_000]] as const) {
+    for (const [step, totalBytes] of [
+      [1, 20_000_012],
+      [2, 20_000_000],
+    ] as const) {
       saver.save({ ...state, step }, undefined);
       await saver.flush();
       assert.deepEqual(seen.at(-1), { bytes: totalBytes, totalBytes });

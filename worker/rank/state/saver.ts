@@ -271,7 +271,9 @@ export class Saver {
   async #writeCheckpoint({ state, history }: Progress): Promise<string> {
     const options = this.#countingWrites(state.tensors);
     const chunks = await this.#encode(checkpointName(state.step), state, history, options);
-    return chunks === undefined ? '' : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable });
+    return chunks === undefined
+      ? ''
+      : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable });
   }
 
   /** Omits optimizer state, since training never resumes from the best model. */
@@ -284,7 +286,10 @@ export class Saver {
 
   #countingWrites(tensors: readonly StateTensor[]): Writing {
     const { onProgress, storage } = this.#options;
-    const progress = { bytes: 0, totalBytes: totalBytes([...tensors, ...(this.#frozen.stored ? [] : this.#frozen.tensors)]) };
+    const progress = {
+      bytes: 0,
+      totalBytes: totalBytes([...tensors, ...(this.#frozen.stored ? [] : this.#frozen.tensors)]),
+    };
     const counting = <T extends FileAccess>(files: T): T => {
       if (onProgress === undefined || progress.totalBytes <= smallStateBytes) return files;
       const write: FileAccess['write'] = (file, content) =>
@@ -306,7 +311,12 @@ export class Saver {
    * Stores the shards and the frozen weights that the file `name` refers to, and returns its content on rank 0.
    * @throws NonFiniteError or StorageError
    */
-  async #encode(name: string, state: TrainingState, history: History | undefined, { jobUid, storage, writers }: Writing): Promise<Uint8Array[] | undefined> {
+  async #encode(
+    name: string,
+    state: TrainingState,
+    history: History | undefined,
+    { jobUid, storage, writers }: Writing,
+  ): Promise<Uint8Array[] | undefined> {
     // The other ranks may not have received their replicated tensors yet.
     const variables = withoutSlots(state.tensors).filter(({ shard }) => shard || !writers?.rank);
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.

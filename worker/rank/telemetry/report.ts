@@ -2,11 +2,11 @@ import { redactUrls } from '@hayate/crds/redact.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import type { FinalReport, Network, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import {
+  withStep as extendCurve,
   type History,
   type Predictions,
   type Span,
   type ValidationResult,
-  withStep as extendCurve,
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { lowerBoundForLink, withGradientType } from '../../communication/schedule/predict-step.ts';
@@ -337,9 +337,15 @@ function fineTuningOf({ built, predictions, rank }: Run): Pick<FinalReport, 'fin
   const [after] = completions.findLast(({ step }) => step > 0)?.samples ?? [];
   const before = completions.find(({ step }) => step === 0)?.samples.find(({ prompt }) => prompt === after?.prompt);
   const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
-  const completion = after && { prompt: cut(after.prompt), ...(before && { before: cut(before.completion) }), after: cut(after.completion) };
+  const completion = after && {
+    prompt: cut(after.prompt),
+    ...(before && { before: cut(before.completion) }),
+    after: cut(after.completion),
+  };
   return {
-    ...(config && { fineTuned: { isAdapter: adapterConfig !== undefined, isCausal: isCausal(String(config['architectures'])) } }),
+    ...(config && {
+      fineTuned: { isAdapter: adapterConfig !== undefined, isCausal: isCausal(String(config['architectures'])) },
+    }),
     ...(completion && rank === 0 && { completion }),
   };
 }

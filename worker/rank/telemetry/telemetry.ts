@@ -323,11 +323,15 @@ export class Telemetry {
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
     const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);
-    return watchWrite(write.finally(() => this.saving(undefined)), limitMs, () => {
-      if (this.#run.overdueCheckpointStep !== undefined) return;
-      this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
-      this.#run = { ...this.#run, overdueCheckpointStep: step };
-    });
+    return watchWrite(
+      write.finally(() => this.saving(undefined)),
+      limitMs,
+      () => {
+        if (this.#run.overdueCheckpointStep !== undefined) return;
+        this.#context.log.warn(`the checkpoint of step ${step} is overdue; check the storage of ${directory}`);
+        this.#run = { ...this.#run, overdueCheckpointStep: step };
+      },
+    );
   }
 
   saved(step: number): void {
