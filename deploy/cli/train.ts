@@ -9,6 +9,7 @@ import { ignoredFieldsWarning } from '@hayate/local/kubelet/inputs/ignored-field
 import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
+import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
 import { displayPath, logTail, shellQuote } from './format.ts';
 import { requireGpus } from './gpus.ts';
@@ -89,7 +90,7 @@ export async function train(
     const shown = displayPath(run.path, terminal.cwd);
     const last = interrupted
       ? [`stopped; nothing is left running. Logs: ${shown}`]
-      : nextSteps(request.kind, shown, results);
+      : nextSteps(request.kind, shown, results, request.directory === defaultDirectory);
     if (cluster !== undefined || interrupted) output.end(last, interrupted);
   }
 }

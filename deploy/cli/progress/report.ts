@@ -3,7 +3,6 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds, quoted } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
-import { defaultDirectory } from '../command.ts';
 import { count, memoryRequest, sentencesOf, shellQuote } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
@@ -246,7 +245,12 @@ export function exportCommands(name: string, source: string, fineTuned: FinalRep
 }
 
 /** Closing hints. The report URLs come last, because terminals make them clickable. */
-export function nextSteps(kind: 'start' | 'run', directory: string, results: readonly JobResult[]): string[] {
+export function nextSteps(
+  kind: 'start' | 'run',
+  directory: string,
+  results: readonly JobResult[],
+  isInDefaultDirectory = true,
+): string[] {
   const pages = results.flatMap(({ ranks }) => {
     const model = ranks[0]?.model;
     return model === undefined ? [] : [`  ${reportUrl(model)}`];
@@ -258,7 +262,7 @@ export function nextSteps(kind: 'start' | 'run', directory: string, results: rea
   const exports = results.flatMap(({ state: { name }, ranks }) => {
     const fineTuned = ranks[0]?.fineTuned;
     // A name is looked up only in the default directory.
-    const source = directory.startsWith(`${defaultDirectory}/`) ? name : shellQuote(directory);
+    const source = isInDefaultDirectory ? name : shellQuote(directory);
     const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
     return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];
   });

@@ -333,7 +333,12 @@ describe('nextSteps', () => {
 
   it('ends with the URL of the training report', () => {
     const tuned = (isAdapter: boolean, isCausal: boolean, directory: string) =>
-      nextSteps('run', directory, [result({ ranks: [rank(0, { fineTuned: { isAdapter, isCausal } })] })]).slice(0, 3);
+      nextSteps(
+        'run',
+        directory,
+        [result({ ranks: [rank(0, { fineTuned: { isAdapter, isCausal } })] })],
+        directory.startsWith('.hayate'),
+      ).slice(0, 3);
     assert.deepEqual(tuned(true, true, '.hayate/runs/1'), [
       'To export and serve mnist',
       '  npx hayate export mnist --merge',
