@@ -30,11 +30,14 @@ describe('the SmolLM2 example', function () {
   /** Returns the validation loss after training, relative to that before. */
   async function train(): Promise<number> {
     const { stdout } = await hayate('run', 'smollm2.yaml', '--json');
-    const { phase, ranks } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '');
+    const { phase, ranks, completion, loss } = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '');
     assert.deepEqual([phase, ranks.length], ['Succeeded', 2]);
+    assert.deepEqual(Object.keys(completion), ['prompt', 'before', 'after']);
     const page = read('.hayate/volume/checkpoints/models/default/smollm2/index.html');
     assert.match(stdout, /"event":"data".*training data: 65 rows/);
     assert.match(page, /training data: 65 rows \(prompt-completion\): \d+ kept.*% padding/);
+    assert.ok(page.includes(` to ${Number(loss.toPrecision(3))}; validation`), 'the loss is that of both workers');
+    assert.match(page, /Learning rate.*Tokens per second/s);
     assert.match(page, /Before training.*After step \d+/);
     assert.match(page, /base model<.dt><dd>\w+.SmolLM2-135M at commit \w{40}<.*commands.jsonl<.*peak: 0\.00/s);
     const [, before, after] = /Validation loss from (\S+) to ([^<]+)/.exec(page) ?? [];

@@ -248,6 +248,15 @@ describe('reportLines', () => {
     assert.doesNotMatch(reportLines(result({ ranks, state: { ...succeeded, data } })).join('\n'), /kept/);
   });
 
+  it('quotes a completion before and after training, without control characters', () => {
+    const completion = { prompt: 'Hi', before: ' \u001b[2J\u009b', after: 'Hello.\nBye.\n' };
+    const text = reportLines(result({ ranks: [rank(0, { completion })] })).join('\n');
+    assert.ok(
+      text.includes('prompt      "Hi"\n  before      "\\u001b[2J\ufffd"\n  after       "Hello.\\nBye."\n'),
+      text,
+    );
+  });
+
   it('claims no saving if stock TensorFlow.js would need less memory', () => {
     const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, stockPeakBytes: 1024 };
     assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /would need 1\.00 KiB\n/);

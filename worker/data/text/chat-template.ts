@@ -14,7 +14,7 @@ import { sourceOf } from './tokenizer.ts';
  */
 
 /** Offsets into a text. The end is exclusive. */
-export type Span = readonly [start: number, end: number];
+type Span = readonly [start: number, end: number];
 
 /** A text, and its parts that are trained. */
 export interface LabelledText {

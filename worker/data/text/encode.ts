@@ -1,6 +1,6 @@
 import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { beginsWith, ChatTemplate, type LabelledText, type Span, type TemplateTokens } from './chat-template.ts';
+import { beginsWith, ChatTemplate, type LabelledText, type TemplateTokens } from './chat-template.ts';
 import {
   Cells,
   type Chat,
@@ -94,23 +94,21 @@ export class Encoder {
     const sequences = document.kind === 'chat' ? this.#chat(document) : [this.#plain(document)];
     if (document.kind !== 'text' && sequences.some((tokens) => firstLabelOf(tokens) === 0))
       throw new Error('the row has no trainable tokens');
-    const { vocabSize = Infinity } = this.#settings;
-    for (const tokens of sequences) {
-      for (let at = 0; at < tokens.length; at++) {
-        const id = tokens[at]! & ~labelBit;
-        if (id >= vocabSize)
-          throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([id])}`);
-      }
-    }
     return sequences;
+  }
+
+  #embedded(ids: number[]): number[] {
+    const unknown = ids.find((id) => id >= (this.#settings.vocabSize ?? Infinity));
+    if (unknown === undefined) return ids;
+    throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown])}`);
   }
 
   /** A token may span the boundary, so the texts are tokenized together. Labels start where the prompt's ids end. */
   #plain(document: Exclude<Document, Chat>): Uint32Array {
     if (document.kind === 'text')
-      return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), [[0, Infinity]]);
+      return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), 0);
     const ids = this.#withEos(this.#withBos(checked(document.prompt + document.text)));
-    return labelled(ids, [[commonLength(this.#withBos(document.prompt), ids), Infinity]]);
+    return labelled(ids, commonLength(this.#withBos(document.prompt), ids));
   }
 
   #chat(chat: Chat): Uint32Array[] {
@@ -164,7 +162,7 @@ export class Encoder {
       this.#pieces.clear();
       this.#cachedLength = 0;
     }
-    this.#pieces.set(piece, (ids = this.#tokenizer.encode(piece, { addSpecialTokens: false })));
+    this.#pieces.set(piece, (ids = this.#embedded(this.#tokenizer.encode(piece, { addSpecialTokens: false }))));
     return ids;
   }
 
@@ -180,7 +178,7 @@ export class Encoder {
   }
 
   #withBos(text: string): number[] {
-    const ids = this.#tokenizer.encode(text);
+    const ids = this.#embedded(this.#tokenizer.encode(text));
     return ids.length > 1 && ids[0] === this.#addedId && ids[1] === ids[0] ? ids.slice(1) : ids;
   }
 
@@ -191,7 +189,9 @@ export class Encoder {
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);
-    return at >= 0 && this.#tokenizer.decode(tail.slice(at + 1)).trim() === '' ? text : [...text, eosId];
+    return at >= 0 && this.#tokenizer.decode(tail.slice(at + 1)).trim() === ''
+      ? text
+      : [...text, ...this.#embedded([eosId])];
   }
 }
 
@@ -201,11 +201,8 @@ export function firstLabelOf(tokens: Uint32Array): number {
   return 0;
 }
 
-function labelled(ids: readonly number[], spans: readonly Span[]): Uint32Array {
-  const tokens = Uint32Array.from(ids);
-  for (const [start, end] of spans) for (let at = start; at < Math.min(end, ids.length); at++) tokens[at]! |= labelBit;
-  return tokens;
-}
+const labelled = (ids: readonly number[], first: number) =>
+  Uint32Array.from(ids).map((id, at) => (at < first ? id : id | labelBit));
 
 /** The messages before the first trained answer. */
 function promptLengthOf(document: Document): number {
