@@ -269,7 +269,8 @@ describe('hayate @integration', () => {
     ]) {
       const { child, ended } = begin(args);
       child.stdout?.destroy();
-      assert.equal((await ended).err, '', args[0]);
+      // A slow plan shows its progress.
+      assert.equal((await ended).err.replaceAll(/^small: .*, \d+ s\n/gm, ''), '', args[0]);
     }
     assert.deepEqual(leftovers(), []);
   });
