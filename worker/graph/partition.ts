@@ -30,7 +30,8 @@ const maxSegmentNodes = 1000;
  */
 export function partition(graph: Graph, count = segmentCount(graph)): Partition {
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
-  const cuts = count <= 1 ? new Set<Node>() : chooseCuts(possibleCuts(graph, forward), forwardCost(graph) / count);
+  const possible = count <= 1 ? [] : possibleCuts(graph, forward);
+  const cuts = chooseCuts(possible, forwardCost(graph) / count).union(isolateLargeLayers(graph, possible, count));
   const middle = cuts.size;
   const segmentOf: number[] = [];
   /** The first segment in which a backward node may read each value. */
@@ -100,4 +101,20 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
     chosen.add(best.after);
     [start, firstNode] = [best.cost, best.after.id];
   }
+}
+
+/**
+ * Gives a layer its own segment if it has more than twice a segment's share of the trained weights, like a dense layer
+ * of AlexNet. Such a layer computes little, but the link idles while its segment runs unless another's bucket is ready.
+ */
+function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
+  const trained = graph.variables.filter(({ kind }) => kind === 'trained');
+  const bytes = new Map(trained.map(({ value }) => [value, (graph.values[value] as Value).bytes]));
+  const largeBytes = (2 * bytes.values().reduce((sum, each) => sum + each, 0)) / count;
+  const contractions = graph.nodes.filter((node) => node.role === 'forward' && isContraction(node));
+  const starts = contractions.flatMap((node, at) => {
+    const isLarge = inputsOf(node).some((id) => (bytes.get(rootOf(graph, id)) ?? 0) > largeBytes);
+    return isLarge && at + 1 < contractions.length ? [node, contractions[at + 1]!] : [];
+  });
+  return new Set(starts.flatMap(({ id }) => possible.findLast(({ after }) => after.id < id)?.after ?? []));
 }

@@ -100,7 +100,7 @@ export function elementwiseWork({ calls, values, results, updates }: Computation
  * A choice between plans assumes these speeds, so that all ranks and attempts choose alike. The memory is that of an
  * H100. It stands in for that of CPUs too, whose plans are thus compared by their arithmetic and their communication.
  */
-export const assumedSpeeds = { bytesPerSecond: 3e12, cpuMacsPerSecond: 5e10 };
+export const assumedSpeeds = { bytesPerSecond: 3e12, cpuMacsPerSecond: 1.5e10 };
 
 export function assumedSeconds({ time, macs, kernels }: SegmentWork, device: EngineSettings['device']): number {
   const { bytesPerSecond, cpuMacsPerSecond } = assumedSpeeds;

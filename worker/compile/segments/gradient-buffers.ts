@@ -41,7 +41,8 @@ export interface GradientExchange<Segment = SegmentBuilder> {
 
 /**
  * One buffer per backward segment and element type, in the order in which the next forward pass needs them. Moving
- * averages are always all-reduced in f32.
+ * averages are always all-reduced in f32. A gradient that fills a bucket has its own buffer, so that its kernel writes
+ * there directly.
  */
 export function planGradientBuffers(
   step: StepValues,
@@ -51,7 +52,8 @@ export function planGradientBuffers(
 ): GradientBuffer[] {
   const typeOf = ({ kind }: Variable) => (kind === 'trained' ? gradientType : 'f32');
   const ordered = variables.filter(({ kind }) => kind !== 'accumulated').sort((a, b) => segmentOf(b) - segmentOf(a));
-  const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${typeOf(variable)}`);
+  const fillsBucket = (each: Variable) => elementsOf(each.shape) * elementBytes[typeOf(each)] >= maxBucketBytes;
+  const groups = Map.groupBy(ordered, (each) => (fillsBucket(each) ? each : `${segmentOf(each)} ${typeOf(each)}`));
   let id = 0;
   return [...groups.values()].map((group) => {
     const [type, segment] = [typeOf(group[0] as Variable), segmentOf(group[0] as Variable)];
