@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { parse } from 'yaml';
 import { trainingJobSpec } from '../../crds/trainingjob.ts';
-import { buildOptionsOf, planTraining } from '../../worker/compile/build.ts';
+import { buildOptionsOf, hostBytes, planTraining } from '../../worker/compile/build.ts';
 import { budgetBytesOf, estimatedTarget } from '../../worker/compile/plan-target.ts';
 import { assumedUpdateSeconds } from '../../worker/compile/update-operations.ts';
 import { gpuModelOf } from '../../worker/engine/gpu-models.ts';
@@ -17,7 +17,7 @@ describe("README's job on 32 H100 @long", function () {
   this.timeout(600_000);
   before(allowMissingWeights);
 
-  /** Its sharding, and the seconds per update at 25 Gbit/s. */
+  /** Its sharding, and the seconds per update at 25 Gbit/s. Asserts that a pod's request for 128Gi is enough. */
   async function plan(more: object) {
     const manifest = readFileSync(path.join(root, 'deploy/examples/gpu/chat-8b.yaml'), 'utf8');
     const spec = trainingJobSpec.parse((parse(manifest) as { spec: unknown }).spec);
@@ -27,7 +27,10 @@ describe("README's job on 32 H100 @long", function () {
     const options = buildOptionsOf(spec, { worldSize: 32, ranksPerPod: 8 });
     const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf('NVIDIA H100'));
     const budgetBytes = budgetBytesOf(spec.memory, target);
-    const { update } = await planTraining({ ...options, program, parameters, budgetBytes }, target);
+    const planned = await planTraining({ ...options, program, parameters, budgetBytes }, target);
+    const { update } = planned;
+    const podGiB = (8 * hostBytes(planned, 32)) / 2 ** 30;
+    assert.ok(podGiB < 128, `${podGiB} GiB of host memory`);
     return { ...update, seconds: assumedUpdateSeconds(update, { worldSize: 32, ranksPerHost: 8 }, 'gpu', 25e9) };
   }
 
@@ -42,7 +45,7 @@ describe("README's job on 32 H100 @long", function () {
   it('keeps its frozen weights off the network with LoRA', async () => {
     const { sharding, seconds } = await plan({ lora: { rank: 16, targetModules: 'all-linear' } });
     // Gathering them once would take 3.9 s.
-    assert.equal(sharding, 'None');
+    assert.equal(sharding, 'Hybrid');
     assert.ok(seconds < 1.5, `${seconds} s`);
   });
 });

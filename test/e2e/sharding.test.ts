@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
+import { cpSync } from 'node:fs';
+import path from 'node:path';
 import { readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
-import { complete, outputs } from './outcomes.ts';
+import { complete, outputs, programNamed } from './outcomes.ts';
 import { type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
 type Sharding = NonNullable<WorkerGroupOptions['sharding']>;
@@ -13,17 +15,25 @@ describe('sharded workers @native', function () {
   const rigs: WorkerRig[] = [];
   after(() => Promise.all(rigs.map((rig) => rig.close())));
 
+  function newRig(): WorkerRig {
+    rigs.push(new WorkerRig());
+    return rigs.at(-1)!;
+  }
+
+  async function weightsIn({ directory }: WorkerRig): Promise<Float32Array> {
+    const tensors = await readSafetensors(`${directory}/checkpoints/models/default/job/model.safetensors`);
+    return Float32Array.from(Object.values(tensors).flatMap(({ data }) => [...data]));
+  }
+
   /** Four ranks on two workers, and then two workers that resume. */
   async function train(first: Sharding, second: Sharding): Promise<Float32Array> {
-    const rig = new WorkerRig();
-    rigs.push(rig);
+    const rig = newRig();
     const job = { globalBatchSize: 8, env };
     await complete(rig, { ...job, sharding: first, worldSize: 4, processesPerWorker: 2, steps: 6 });
     const { workers } = await complete(rig, { ...job, sharding: second, worldSize: 2, steps: 12, attempt: 2 });
     assert.match(outputs(workers), /from step 6 /);
     assert.equal(outputs(workers).includes(`${second} sharding: the`), second !== 'None');
-    const tensors = await readSafetensors(`${rig.directory}/checkpoints/models/default/job/model.safetensors`);
-    return Float32Array.from(Object.values(tensors).flatMap(({ data }) => [...data]));
+    return await weightsIn(rig);
   }
 
   it('end with the weights of unsharded workers, with two ranks per worker and then at another world size', async () => {
@@ -31,5 +41,30 @@ describe('sharded workers @native', function () {
     assert.deepEqual(await train('Hybrid', 'Optimizer'), full);
     // A sharded step has more segments, so XLA fuses other kernels, which changes the last bit.
     assert.ok(relativeError(full, await train('None', 'None')) < 1e-6);
+  });
+
+  it('resume from the checkpoints of version 0.2', async () => {
+    const job = { globalBatchSize: 8, worldSize: 2, steps: 12, env };
+    const uninterrupted = newRig();
+    await complete(uninterrupted, job);
+    // Version 0.2.0 wrote them at step 6, on two pods of two ranks. Each resumes with another layout.
+    for (const [written, sharding] of [
+      ['optimizer', 'Full'],
+      ['hybrid', 'Optimizer'],
+    ] as const) {
+      const rig = newRig();
+      const checkpoint = path.join(import.meta.dirname, 'checkpoints-0.2', written);
+      cpSync(checkpoint, `${rig.directory}/checkpoints/uid-1`, { recursive: true });
+      const { workers } = await complete(rig, { ...job, sharding, attempt: 2 });
+      assert.match(outputs(workers), /from step 6 /);
+      assert.ok(relativeError(await weightsIn(rig), await weightsIn(uninterrupted)) < 1e-6, written);
+    }
+  });
+
+  it('agree on timed checkpoints although no tensor can be sharded', async () => {
+    const job = { program: programNamed('constrained'), parameters: { batchMs: 100 }, worldSize: 2, steps: 30, env };
+    const options = { sharding: 'Optimizer', checkpoint: { everySeconds: 1 }, rejoin: true } as const;
+    const { workers } = await complete(newRig(), { ...job, ...options });
+    assert.match(outputs(workers), /wrote \S+step-[12]?\d\./);
   });
 });

@@ -427,8 +427,8 @@ export async function train(
   shards: ShardGroup | undefined,
 ): Promise<TrainResult> {
   const { state, outcome, isFinished } = agreed;
-  // No rank has all of a sharded state, so recovery uses the checkpoint.
-  if (snapshots !== undefined && shards === undefined && !isFinished) compute.keepSnapshots(snapshots.bufferFor(state));
+  // A rank of a sharded job can neither finish an update alone nor hold the whole state, so recovery uses the checkpoint.
+  if (agreed.built.sharding === 'None' && snapshots && !isFinished) compute.keepSnapshots(snapshots.bufferFor(state));
   const { loss, memory = { measuredPeakBytes: 0 } } = outcome?.final ?? {};
   const finished: Finished = isFinished
     ? { kind: 'finished', state, loss, stopped: false, ...memory }

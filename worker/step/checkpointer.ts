@@ -15,7 +15,7 @@ export class Checkpointer {
   readonly saves: boolean;
   readonly #request: RunRequest;
   readonly #trainer: Trainer;
-  /** Set if the state is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
+  /** Set if the step is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
   /** When the first step after the last checkpoint began. A slow snapshot must not use up the next interval. */
@@ -26,11 +26,10 @@ export class Checkpointer {
   #snapshotStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
-    const isSharded = shardCount(trainer.held) !== undefined;
-    this.saves = request.rank === 0 || isSharded;
+    this.saves = request.rank === 0 || shardCount(trainer.held) !== undefined;
     this.#request = request;
     this.#trainer = trainer;
-    this.#voteBucket = isSharded ? shardingOf(request.training.buckets)?.checkpointVote : undefined;
+    this.#voteBucket = shardingOf(request.training.buckets)?.checkpointVote;
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
@@ -40,7 +39,7 @@ export class Checkpointer {
     if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
   }
 
-  /** What is due by the clock. All ranks call it once per step, since those of a sharded state vote. */
+  /** What is due by the clock. All ranks call it once per step, since those of a sharded step vote. */
   poll(accumulates: boolean): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
     if (accumulates) return {};
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
@@ -128,7 +127,7 @@ export class Checkpointer {
     return tensors;
   }
 
-  /** With a sharded state: whether any rank wanted a checkpoint at the previous call, which hides the latency. */
+  /** With a sharded step: whether any rank wanted a checkpoint at the previous call, which hides the latency. */
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;
     if (this.#endVote()) return true;

@@ -41,11 +41,21 @@ async function batchesOf(steps: number): Promise<number[][][]> {
   );
 }
 
+/** Asserts that the `--json` output is that of a job that succeeded on two ranks. */
+function validationsIn(stdout: string): { step: number; metrics: { loss: number } }[] {
+  const events = stdout
+    .trimEnd()
+    .split('\n')
+    .map((line) => JSON.parse(line));
+  assert.deepEqual([events.at(-1).phase, events.at(-1).ranks.length], ['Succeeded', 2]);
+  return events.filter(({ event }) => event === 'validation');
+}
+
 describe('the chat example @long', function () {
   this.timeout(1_800_000);
   const prompts = ['What is the capital of Portugal?', 'Name the smallest planet.'];
   let directory: string;
-  let validations: { step: number; metrics: { loss: number } }[];
+  let validations: ReturnType<typeof validationsIn>;
   let answers: { tokens: number[]; answer: string }[];
   const hayate = (...args: string[]) =>
     promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
@@ -54,12 +64,7 @@ describe('the chat example @long', function () {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-chat-'));
     cpSync(examples, directory, { recursive: true });
     const { stdout } = await hayate('run', 'chat.yaml', '--json');
-    const events = stdout
-      .trimEnd()
-      .split('\n')
-      .map((line) => JSON.parse(line));
-    assert.deepEqual([events.at(-1).phase, events.at(-1).ranks.length], ['Succeeded', 2]);
-    validations = events.filter(({ event }) => event === 'validation');
+    validations = validationsIn(stdout);
     await hayate('export', 'chat', '--merge');
     answers = reference('generate', { folder: path.join(directory, 'chat'), prompts });
   });
@@ -84,6 +89,17 @@ describe('the chat example @long', function () {
     console.log(`      from ${first.metrics.loss} to ${last.metrics.loss}, and with TRL from ${before} to ${after}`);
     assert.ok(Math.abs(first.metrics.loss / before - 1) < 1e-4);
     assert.ok(Math.abs(last.metrics.loss / after - 1) < 0.02);
+  });
+
+  it('reaches the same validation loss within 1 % with bfloat16 gradients', async () => {
+    const { stdout } = await hayate(
+      ...['run', 'chat.yaml', '--json', '--directory', 'compressed'],
+      ...['--set', 'communication.gradientPrecision=BFloat16', '--set', 'training.parameters.prompts=[]'],
+    );
+    const [actual, expected] = [validationsIn(stdout), validations].map((each) => each.at(-1)!.metrics.loss);
+    console.log(`      ${actual}, and ${expected} with float32 gradients`);
+    assert.notEqual(actual, expected);
+    assert.ok(Math.abs(actual! / expected! - 1) < 0.01);
   });
 
   it('answers in the trained style once it is merged', () => {

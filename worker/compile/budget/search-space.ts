@@ -25,6 +25,11 @@ export const maxParts = 32;
 export const maxForwardSegments = 64;
 /** A sharded step holds the whole weights and gradients of a few segments, so few segments would save no memory. */
 const minShardedSegments = 16;
+/**
+ * Each rank keeps its frozen weights in host memory too, in float32. Eight whole copies of an 8B model would take 240
+ * GiB, so above this size per pod, its ranks share one copy.
+ */
+const maxFrozenHostBytes = 64 * 2 ** 30;
 
 /** Throws ConfigurationError if the requested sharding cannot work. */
 export function checkSharding({ sharding = 'Auto' }: SearchOptions, { compiler }: PlanTarget): void {
@@ -53,12 +58,12 @@ export function shardingOptions(
   const elements = (ids: readonly { value: number }[]) =>
     ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
   const trainedBytes = 4 * elements(graph.variables.filter(({ kind }) => kind === 'trained'));
-  // At least bfloat16.
-  const frozenBytes = 2 * elements(graph.constants.filter(({ weight }) => weight !== undefined));
+  const frozenElements = elements(graph.constants.filter(({ weight }) => weight !== undefined));
   const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
   const spansPods = (ranks?.worldSize ?? 1) > (ranks?.ranksPerPod ?? 1);
   const segments = defaultForwardSegments(graph, hasPeers && target.compiler?.settings.device === 'cpu');
-  return (hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const]).map((sharding) => {
+  const shardings = hasPeers && target.compiler ? allowedShardings(options, graph, frozenElements) : ['None' as const];
+  return shardings.map((sharding) => {
     const [shards, copyShards] = [sharding === 'None' ? 1 : ranks!.worldSize, workingShards(sharding, ranks)];
     const fewestSegments = sharding === 'None' ? segments : Math.max(segments, minShardedSegments);
     return {
@@ -70,16 +75,19 @@ export function shardingOptions(
         microBatches: unlessFixed(options.microBatches, divisors),
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
       },
-      stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + frozenBytes / copyShards,
+      // Frozen weights take at least two bytes each.
+      stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
       isLastResort: sharding === 'Full' && spansPods,
     };
   });
 }
 
-function allowedShardings({ sharding = 'Auto', ranks }: SearchOptions, graph: Graph): ShardingKind[] {
+function allowedShardings({ sharding = 'Auto', ranks }: SearchOptions, graph: Graph, frozenElements: number): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
   // Weights that stay whole return in float32, so sharding would save no bytes.
   if (shardableWeights(graph, true).size === 0) return ['None'];
-  return ['None', 'Optimizer', ...(ranksPerPod > 1 && ranksPerPod < worldSize ? (['Hybrid'] as const) : []), 'Full'];
+  const sharing: ShardingKind[] = ranksPerPod > 1 && ranksPerPod < worldSize ? ['Hybrid', 'Full'] : ['Full'];
+  const mustShare = ranksPerPod > 1 && 4 * frozenElements * ranksPerPod > maxFrozenHostBytes;
+  return mustShare ? sharing : ['None', 'Optimizer', ...sharing];
 }

@@ -47,7 +47,7 @@ export class ShardingSearch {
 
   /** The best candidate that shards if `chosen` does not, and the reverse. Undefined if it does not fit. */
   async rivalOf({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
-    const other = this.#options.length > 1 ? this.#options[sharding === 'None' ? 1 : 0]! : undefined;
+    const other = this.#options.find(({ space }) => space.sharding.includes('None') !== (sharding === 'None'));
     if (other === undefined || other.stateBytes > budgetBytes) return undefined;
     const candidate = await other.search.choose(budgetBytes);
     return candidate.peakBytes <= budgetBytes ? candidate : undefined;

@@ -8,6 +8,7 @@ import { type Graph, inputsOf, type Node, type ValueId } from '../../graph/graph
 import { definedBy, readsOf } from '../../memory/lifetimes.ts';
 import { planMemory } from '../../memory/plan.ts';
 import { arbitraryStep } from '../../memory/testing/arbitrary-graph.ts';
+import type { TrainingProgram } from '../../program/define.ts';
 import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { type SegmentOptions, segmentTraining } from './segments.ts';
@@ -113,6 +114,32 @@ describe('segmentTraining', () => {
       ({ kind }) => kind,
     );
     assert.ok(kinds.lastIndexOf('await') < kinds.indexOf('markReady'), kinds.join());
+  });
+});
+
+describe('segmentTraining of a network whose dense layers have most weights', () => {
+  it('sends the gradient of each such layer before the next one is computed, from a buffer of its own', async () => {
+    const program: TrainingProgram = {
+      model: (tf) =>
+        tf.sequential({
+          layers: [
+            tf.layers.conv2d({ inputShape: [64, 64, 3], filters: 32, kernelSize: 5, activation: 'relu' }),
+            tf.layers.globalAveragePooling2d({}),
+            ...[256, 32, 2].map((units) => tf.layers.dense({ units, activation: 'relu' })),
+          ],
+        }),
+      loss: 'meanSquaredError',
+      optimizer: () => sgd,
+      data: () => [],
+    };
+    const { graph } = await captureTraining({ program, parameters: {}, batchSize: 8, seed: 1 });
+    const options = { forwardSegments: 8, allReduce: { ...allReduce, maxBucketBytes: 4 * 32 * 256 } };
+    const { actions, buckets } = segmentTraining(graph, { ...defaults, ...options });
+    const sent = actions.flatMap((action) => {
+      if (action.kind === 'submit') return buckets[action.bucket]!.elements;
+      return action.kind === 'run' ? 'run' : [];
+    });
+    assert.match(sent.join(' '), / 66 run 8192 32 run 8192 256 run /);
   });
 });
 
