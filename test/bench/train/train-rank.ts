@@ -15,7 +15,7 @@ import { openBenchStore } from './compilation.ts';
 type Command<K extends RankCommand['kind']> = Extract<RankCommand, { kind: K }>;
 
 const failure = new FirstFailure();
-const done: { step: StepDone; endedMs: number }[] = [];
+const done: { step: StepDone; reportedMs: number }[] = [];
 const recorded: TrainedRank['recorded'] = [];
 let compute: ComputeLink | undefined;
 let built: BuildSummary | undefined;
@@ -50,7 +50,7 @@ async function build({ config, engine, settings, overrides, compiles }: Command<
       if (report.kind === 'warning') console.error(report.message);
       if (report.kind === 'recorded') recorded.push(report.recorded);
       if (report.kind !== 'step') return;
-      done.push({ step: report, endedMs: performance.now() });
+      done.push({ step: report, reportedMs: performance.now() });
       if (report.warning !== undefined) console.error(report.warning);
     },
     onFailure: failure.fail,
@@ -109,7 +109,7 @@ async function train(command: Command<'train'>, channels: Channels): Promise<Fro
   const result: TrainedRank = {
     seconds: done.map(({ step }) => step.seconds),
     exposedSeconds: done.map(({ step }) => step.exposedSeconds),
-    endedMs: done.map(({ endedMs }) => endedMs),
+    endedMs: endTimesMs(),
     recorded,
     loss,
     // Shards have no replica to compare with.
@@ -119,4 +119,12 @@ async function train(command: Command<'train'>, channels: Channels): Promise<Fro
     processPeakBytes: 1024 * process.resourceUsage().maxRSS,
   };
   return { kind: 'trained', result };
+}
+
+/** A step may be reported only once the next one has ended, so its end also follows from the next one's duration. */
+function endTimesMs(): number[] {
+  const times = done.map(({ reportedMs }) => reportedMs);
+  for (let at = times.length - 1; at > 0; at--)
+    times[at - 1] = Math.min(times[at - 1]!, times[at]! - 1000 * done[at]!.step.seconds);
+  return times;
 }
