@@ -55,7 +55,12 @@ describe('sharded workers @native', function () {
       const rig = newRig();
       const checkpoint = path.join(import.meta.dirname, 'checkpoints-0.2', written);
       cpSync(checkpoint, `${rig.directory}/checkpoints/uid-1`, { recursive: true });
-      const { workers } = await complete(rig, { ...job, sharding, attempt: 2 });
+      const { workers } = await complete(rig, {
+        ...job,
+        sharding,
+        attempt: 2,
+        checkpoint: { acceptChangedProgram: true },
+      });
       assert.match(outputs(workers), /from step 6 /);
       assert.ok(relativeError(await weightsIn(rig), await weightsIn(uninterrupted)) < 1e-6, written);
     }

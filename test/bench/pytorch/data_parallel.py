@@ -120,7 +120,7 @@ def main():
         else:
             loss, no_sync = shard(training, setting, options, device)
         # Training alone only decides the precision, of which the slower can take 15 times as long on a CPU.
-        steps = 2 if setting["strategy"] == "alone" else options.steps
+        steps = max(1, 2 // options.accumulation) if setting["strategy"] == "alone" else options.steps
         seconds = measure(training, loss, no_sync, options, device, steps)
         if dist.get_rank() == 0:
             print(json.dumps({"seconds": seconds}), flush=True)

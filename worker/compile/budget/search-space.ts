@@ -82,7 +82,11 @@ export function shardingOptions(
   });
 }
 
-function allowedShardings({ sharding = 'Auto', ranks }: SearchOptions, graph: Graph, frozenElements: number): ShardingKind[] {
+function allowedShardings(
+  { sharding = 'Auto', ranks }: SearchOptions,
+  graph: Graph,
+  frozenElements: number,
+): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
   // Weights that stay whole return in float32, so sharding would save no bytes.
