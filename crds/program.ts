@@ -29,7 +29,7 @@ const configMap = z
       .describe('Keys to mount, with their paths. If unset, every key is mounted as a file of the same name.'),
   })
   .describe(
-    'ConfigMap that contains the program. If set, module is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.',
+    'ConfigMap that contains the program. If set, module or architecture is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.',
   );
 
 const fields = z.object({
@@ -56,8 +56,21 @@ const fields = z.object({
     .describe(
       "Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).",
     ),
+  architecture: z
+    .string()
+    .min(1)
+    .max(4096)
+    .optional()
+    .describe(
+      'Path of a module that adds a Hugging Face model_type to a built-in program. It is found like module, and its default export is defineArchitecture(…).',
+    ),
   configMap: configMap.optional(),
 });
+
+/** The field with the path of the user's code, if there is any. */
+export function codeFieldOf({ builtin }: { builtin?: string | undefined }): 'module' | 'architecture' {
+  return builtin === undefined ? 'module' : 'architecture';
+}
 
 /** `spec.training.program` of a TrainingJob. */
 export const program = withRules(
@@ -74,10 +87,16 @@ export const program = withRules(
     holds: (p) => p.configMap === undefined || p.module?.startsWith('/') !== true,
   },
   {
-    rule: '!has(self.configMap) || !has(self.builtin)',
-    message: 'a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin',
+    rule: '!has(self.architecture) || has(self.builtin)',
+    message: 'architecture is for built-in programs; import the file in your module instead',
+    fieldPath: '.architecture',
+    holds: (p) => p.architecture === undefined || p.builtin !== undefined,
+  },
+  {
+    rule: '!has(self.configMap) || !has(self.builtin) || has(self.architecture)',
+    message: 'a built-in program needs no ConfigMap; omit configMap, or set architecture to a path in it',
     fieldPath: '.configMap',
-    holds: (p) => p.configMap === undefined || p.builtin === undefined,
+    holds: (p) => p.configMap === undefined || p.builtin === undefined || p.architecture !== undefined,
   },
 ).describe('The training program: either builtin or module.');
 

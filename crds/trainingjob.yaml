@@ -311,8 +311,11 @@ spec:
                         - rule: "!has(self.configMap) || !has(self.module) || !self.module.startsWith('/')"
                           message: with configMap, module must be a relative path in the ConfigMap, such as train.ts
                           fieldPath: .module
-                        - rule: "!has(self.configMap) || !has(self.builtin)"
-                          message: a built-in program needs no ConfigMap; omit configMap, or set module instead of builtin
+                        - rule: "!has(self.architecture) || has(self.builtin)"
+                          message: architecture is for built-in programs; import the file in your module instead
+                          fieldPath: .architecture
+                        - rule: "!has(self.configMap) || !has(self.builtin) || has(self.architecture)"
+                          message: a built-in program needs no ConfigMap; omit configMap, or set architecture to a path in it
                           fieldPath: .configMap
                       properties:
                         builtin:
@@ -334,9 +337,14 @@ spec:
                           description: Path of the program's module, in the worker's image or in configMap. Its default export is defineTraining(…).
                           minLength: 1
                           maxLength: 4096
+                        architecture:
+                          type: string
+                          description: Path of a module that adds a Hugging Face model_type to a built-in program. It is found like module, and its default export is defineArchitecture(…).
+                          minLength: 1
+                          maxLength: 4096
                         configMap:
                           type: object
-                          description: ConfigMap that contains the program. If set, module is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.
+                          description: ConfigMap that contains the program. If set, module or architecture is a path within it. Workers wait until the ConfigMap exists and read it again on every restart, so use a new ConfigMap name when the program changes.
                           required:
                             - name
                           properties:

@@ -11,6 +11,9 @@ export { type WebDatasetOptions, webDataset } from './data/shards/web-dataset.ts
 export { type TextDatasetOptions, textDataset } from './data/text/text-dataset.ts';
 export { type TokenDatasetOptions, tokenDataset } from './data/text/token-dataset.ts';
 export { loadTokenizer } from './data/text/tokenizer.ts';
+export { type Architecture, defineArchitecture } from './hugging-face/architectures/architecture.ts';
+export { decoder, decoderConfig, gatedMlp, selfAttention } from './hugging-face/architectures/decoder.ts';
+export type { Modules } from './hugging-face/architectures/modules.ts';
 export { type BuildOptions, fromConfig } from './hugging-face/build-model.ts';
 export { fromPretrained, type PretrainedOptions } from './hugging-face/from-pretrained.ts';
 export { type LoadedModel, loadModel } from './model-files/load-model.ts';

@@ -54,6 +54,11 @@ describe('readManifests', () => {
     assert.match(lines(good('a', 'module: https://example.com/train.ts'))[0] ?? '', /is a URL; download the program/);
   });
 
+  it('says that reinforcement learning is out of scope, and that an architecture is for built-in programs', () => {
+    assert.match(lines(good('a', 'builtin: grpo')).join(), /reinforcement learning, such as grpo, is out of scope/);
+    assert.match(lines(good('a', '{ module: /a.ts, architecture: /b.ts }')).join(), /import the file in your module/);
+  });
+
   it('reports every problem of every document with its line and field', () => {
     const bad = good('a').replace('replicas: 4', 'replicas: 0').replace('steps: 10', 'steps: -1\n    stepz: 3');
     const found = lines(`${bad}---\n${good('b').replace('256', '255')}`);

@@ -1,6 +1,7 @@
 import { dirname, isAbsolute, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { labelProblems, podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
+import { codeFieldOf } from '@hayate/crds/program.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration.ts';
@@ -25,7 +26,7 @@ export interface Manifest {
   namespace: string;
   name: string;
   object: TrainingJob;
-  /** The program's path as written in the manifest, if it is relative. `object` has the absolute path. */
+  /** The program's module or architecture as written, if it is relative. `object` has the absolute path. */
   relativeModule?: string;
   /** Parameters of a built-in program that were paths relative to the manifest. */
   localPaths?: readonly string[];
@@ -121,20 +122,26 @@ function readObject(
     const message = `is ${kind}, but only ${resource.kind}, ConfigMap and Secret can be used here; apply it with kubectl to a cluster of hayate up`;
     return { problems: [{ field: 'kind', message }] };
   }
+  const builtin = (raw as Partial<TrainingJob>).spec?.training?.program?.builtin;
+  if (/^(grpo|ppo|rloo|gspo|rl)$/i.test(String(builtin))) {
+    const message = `reinforcement learning, such as ${builtin}, is out of scope; use dpo on preferences, or causal-lm`;
+    return { problems: [{ field: 'spec.training.program.builtin', message }] };
+  }
   const checked = checkJob(raw);
   if ('problems' in checked) return checked;
   const { object, name } = checked;
   const { program } = object.spec.training;
-  if (/^\w+:\/\//.test(program.module ?? '')) {
-    const message = `${program.module} is a URL; download the program and give the path of its file`;
-    return { problems: [{ field: 'spec.training.program.module', message }] };
+  const code = codeFieldOf(program);
+  if (/^\w+:\/\//.test(program[code] ?? '')) {
+    const message = `${program[code]} is a URL; download the program and give the path of its file`;
+    return { problems: [{ field: `spec.training.program.${code}`, message }] };
   }
-  const relative = program.configMap === undefined && !isAbsolute(program.module ?? '/') ? program.module : undefined;
+  const relative = program.configMap === undefined && !isAbsolute(program[code] ?? '/') ? program[code] : undefined;
   if (relative !== undefined) {
-    program.module = resolve(dirname(file), relative);
-    if (!exists(program.module)) {
-      const message = `${program.module} does not exist; relative paths are resolved against the manifest`;
-      return { problems: [{ field: 'spec.training.program.module', message }] };
+    program[code] = resolve(dirname(file), relative);
+    if (!exists(program[code])) {
+      const message = `${program[code]} does not exist; relative paths are resolved against the manifest`;
+      return { problems: [{ field: `spec.training.program.${code}`, message }] };
     }
   }
   const localPaths = resolveParameters(object.spec.training, dirname(file));

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { deviceOf } from '@hayate/crds/accelerator.ts';
+import { codeFieldOf } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { ignoredSettings } from '@hayate/crds/warnings.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
@@ -66,7 +67,8 @@ function removedSettings({ object }: Manifest): string[] {
 }
 
 function whyUnchecked(job: Manifest, configuration: readonly Configuration[]): string | undefined {
-  const { module, configMap } = job.object.spec.training.program;
+  const { program } = job.object.spec.training;
+  const { [codeFieldOf(program)]: module, configMap } = program;
   if (module !== undefined && configMap === undefined && !existsSync(module)) return `${module} is not on this machine`;
   const [missing] = missingConfiguration(job, configuration);
   return missing === undefined ? undefined : `it needs ${missing}, which is not in these files`;

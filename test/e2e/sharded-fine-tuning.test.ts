@@ -174,3 +174,23 @@ describe('a fully sharded language model that trains on four ranks, is killed an
     assert.ok(Math.abs(lossOf(exported()) - Math.log(parameters.vocabularySize)) < 1.5);
   });
 });
+
+describe('Qwen3.5, packed and fully sharded over two pods @long', function () {
+  this.timeout(600_000);
+
+  it('has the weights of transformers after three steps', async () => {
+    const rig = new WorkerRig();
+    try {
+      const job = { program: programNamed('qwen3-5'), worldSize: 2, globalBatchSize: 2, steps: 3, env: xla };
+      await complete(rig, { ...patience, ...job, sharding: 'Full' });
+      assert.equal(globSync(`${rig.directory}/checkpoints/uid-1/*/step-*3.shard-*`).length, 2);
+      const actual = await readSafetensors(`${rig.directory}/checkpoints/models/default/job/model.safetensors`);
+      const expected = await readSafetensors(fixture('qwen3_5-packed.reference.safetensors'));
+      assert.deepEqual([...Object.keys(actual), 'after', 'before', 'losses'].sort(), Object.keys(expected).sort());
+      for (const [name, { data }] of Object.entries(actual))
+        assert.ok(relativeError(data, expected[name]!.data) < 3e-4, name);
+    } finally {
+      await rig.close();
+    }
+  });
+});

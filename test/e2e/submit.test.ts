@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { appendFileSync, copyFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, copyFileSync, cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
+import { fixture, smolLm3 } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { digests, freshCluster, jobOf } from './local-cluster.ts';
 
 const hayate = fileURLToPath(import.meta.resolve('@hayate/cli/hayate.js'));
@@ -21,11 +22,13 @@ describe('hayate submit @e2e', function () {
   after(() => cluster.remove());
 
   /** Submits a job whose program is next to its manifest. Sends SIGINT when the output matches `until`. */
-  async function submit(name: string, steps: number, batchMs: number, until?: RegExp) {
+  function submit(name: string, steps: number, batchMs: number, until?: RegExp) {
+    const training = { program: { module: './small.ts' }, parameters: { batchMs }, globalBatchSize: 8, steps };
+    return submitSpec(name, { workers: { replicas: 2 }, training }, until);
+  }
+
+  async function submitSpec(name: string, spec: object, until?: RegExp) {
     const manifest = path.join(cluster.directory, `${name}.yaml`);
-    const program = { module: './small.ts' };
-    const training = { program, parameters: { batchMs }, globalBatchSize: 8, steps };
-    const spec = { workers: { replicas: 2 }, training };
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
     writeFileSync(manifest, JSON.stringify(job));
     const env = { ...process.env, KUBECONFIG: cluster.kubeconfigPath };
@@ -63,6 +66,22 @@ describe('hayate submit @e2e', function () {
       edited.text,
       /^hayate: a finished job sent with a different program or settings already exists; .*delete/,
     );
+  });
+
+  it('uploads the architecture of a built-in program', async () => {
+    const [model, data] = [path.join(cluster.directory, 'model'), path.join(cluster.directory, 'a.txt')];
+    cpSync(fixture('smollm3'), model, { recursive: true });
+    copyFileSync(fixture('llama3/tokenizer.json'), path.join(model, 'tokenizer.json'));
+    copyFileSync(smolLm3, path.join(cluster.directory, 'smollm3.ts'));
+    writeFileSync(data, 'a cat\na dog');
+    const program = { builtin: 'causal-lm', architecture: './smollm3.ts' };
+    const training = { program, parameters: { model, data, maxNewTokens: 1 }, globalBatchSize: 1, steps: 1 };
+    const { status, text } = await submitSpec('added', { workers: { replicas: 1 }, training });
+    assert.equal(status, 0, text);
+    const { architecture, configMap } = (await jobOf(cluster, 'added')).spec.training.program;
+    assert.deepEqual([architecture, configMap?.name.slice(0, 6)], ['smollm3.ts', 'added-']);
+    const exported = path.join(cluster.directory, 'volume/checkpoints/models/default/added/config.json');
+    assert.deepEqual(JSON.parse(readFileSync(exported, 'utf8')).architectures, ['SmolLM3ForCausalLM']);
   });
 
   it('leaves the job running on Ctrl-C, and prints how to watch and delete it', async () => {

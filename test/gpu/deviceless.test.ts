@@ -10,8 +10,8 @@ import { gpuModels } from '../../worker/engine/gpu-models.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { formatBytes } from '../../worker/format.ts';
+import { architectures } from '../../worker/hugging-face/architectures/architecture.ts';
 import { type BuildOptions, fromConfig } from '../../worker/hugging-face/build-model.ts';
-import { architectures } from '../../worker/hugging-face/config.ts';
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { defineTraining } from '../../worker/program/define.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
@@ -35,6 +35,9 @@ const models: Readonly<Record<string, Model>> = {
   mistral: decoder({ sliding_window: 1024 }),
   qwen2: decoder({ hidden_size: 896, intermediate_size: 4864, num_attention_heads: 14, num_key_value_heads: 2 }),
   qwen3: decoder({ intermediate_size: 12_288, num_key_value_heads: 8 }),
+  ministral3: decoder({}),
+  phi3: decoder({}),
+  qwen3_5_text: decoder({ full_attention_interval: 2 }),
   // Its head size is 256, which cuDNN takes on an H200, but not on an A100.
   gemma3_text: decoder({ sliding_window: 512, sliding_window_pattern: 2 }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
@@ -90,6 +93,14 @@ describe('hayate plan --gpu without the plugin', () => {
     assert.match(stdout, /device +rtx4090 with 23.0 GiB, .*not compiled: run npx hayate install gpu/);
     assert.match(stdout, /predicted peak per worker \(an estimate\)[^]*budget +20.7 GiB[^]*estimated for the rtx4090/);
   });
+
+  it('fits Qwen3.5 9B with LoRA and 4,096 tokens into 40 GiB @long', async () => {
+    const model = `training.parameters.model=${import.meta.dirname}/qwen3_5-9b`;
+    const job = [model, 'training.parameters.lora={"targetModules":"all-linear"}', 'training.globalBatchSize=1'];
+    const { stdout } = await plan(bare, '--gpu a100-40gb', ...oneGpu, ...job);
+    assert.match(stdout, /besides 8953803264 that are frozen/);
+    assert.ok(Number(/memory +(\S+) GiB predicted peak/.exec(stdout)?.[1]) <= 40, stdout);
+  }).timeout(600_000);
 
   it('lists the known GPUs for an unknown one', async () => {
     await assert.rejects(plan(bare, '--gpu h300'), {

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { PackedDataset } from '../data/text/sequence.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { fixture, start } from '../hugging-face/testing/fine-tune.ts';
+import { addSmolLm3, fixture, start } from '../hugging-face/testing/fine-tune.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
@@ -51,6 +51,30 @@ describe('the built-in fine-tuning programs', function () {
       );
     });
   }
+
+  const completions = JSON.parse(readFileSync(fixture('completions-by-model.json'), 'utf8'));
+  for (const [model, expected] of Object.entries(completions))
+    it(`causal-lm completes a prompt like transformers, and trains ${model}${model === 'qwen3_5' ? '' : ' @long'}`, async () => {
+      const folder = mkdtempSync(join(tmpdir(), 'hayate-completions-'));
+      try {
+        await addSmolLm3();
+        cpSync(fixture(model), folder, { recursive: true });
+        cpSync(fixture('llama3/tokenizer.json'), join(folder, 'tokenizer.json'));
+        const generation = { prompts: ['hi'], maxNewTokens: 6 };
+        const result = await train('causal-lm', {
+          model: folder,
+          lora: {},
+          learningRate: 0.05,
+          ...text,
+          ...generation,
+        });
+        assert.deepEqual(postedOf(result, 'completions')[0]?.samples, [expected]);
+        const [first = 0, last = Infinity] = result.measured.map(({ metrics }) => metrics['loss']);
+        assert.ok(last < first, `${first} to ${last}`);
+      } finally {
+        rmSync(folder, { recursive: true });
+      }
+    });
 
   it('image-classification keeps the labels of a head that has the classes of the folder', async () => {
     const config = { id2label: { 0: 'vertical', 1: 'diagonal', 2: 'horizontal' } };
@@ -145,7 +169,7 @@ describe('the built-in fine-tuning programs', function () {
   it('refuse a model for another task', async () => {
     await assert.rejects(
       train('causal-lm', { model: fixture('bert'), ...text }),
-      /llama, mistral, qwen2, qwen3, not bert/,
+      /llama, mistral, .*qwen3.*, not bert/,
     );
     await assert.rejects(train('image-classification', { model: fixture('gpt2'), ...images }), /resnet, not gpt2/);
   });

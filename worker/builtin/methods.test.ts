@@ -101,6 +101,13 @@ describe('fine-tuning methods', function () {
         assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7, String(losses[0]));
       });
 
+    it('trains the text model of Qwen3.5 with QLoRA in bfloat16 @long', async () => {
+      const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
+      const { losses } = await (await open('dpo', 'qwen3_5', pairs, qlora)).train('xla', { precision: 'bfloat16' });
+      assertClose(losses, [Math.LN2]);
+      assert.ok(losses.at(-1) < Math.LN2, losses.join());
+    });
+
     for (const lora of [undefined, { targetModules: 'all-linear' }])
       it(`starts at ln 2 despite dropout, and exports only the policy ${lora ? 'with' : 'without'} LoRA`, async () => {
         const { training, state, result, losses } = await (await open('dpo', 'gpt2', pairs, { lora })).train();

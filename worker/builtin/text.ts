@@ -25,8 +25,8 @@ type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData
 export async function openLanguageModel(parameters: Parameters) {
   const pretrained = await openModel(parameters);
   const type = String(pretrained.config['model_type']);
-  if (causalModelTypes.includes(type)) return pretrained;
-  throw modelError(parameters.model, `the program needs a model of type ${causalModelTypes.join(', ')}, not ${type}`);
+  if (causalModelTypes().includes(type)) return pretrained;
+  throw modelError(parameters.model, `the program needs a model of type ${causalModelTypes().join(', ')}, not ${type}`);
 }
 
 export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;

@@ -21,7 +21,7 @@ describe('a merged export', function () {
   const read = (name: string) => readFileSync(join(folder, 'merged', name));
   const readJson = (name: string) => JSON.parse(String(read(name)));
 
-  async function merge(model: string, options: PretrainedOptions = {}, output = join(folder, 'merged')) {
+  async function untrained(model: string, options: PretrainedOptions = {}) {
     const { build } = await fromPretrained(model, options);
     const program: TrainingProgram = {
       model: (tf) => build(tf, { sequenceLength: 1, lora: {} }),
@@ -30,7 +30,11 @@ describe('a merged export', function () {
       data: () => ({ numSamples: 2, x: new Int32Array(2), y: new Int32Array(2) }),
     };
     const { training, state } = await start(program, await openEngine('wasm'));
-    await writeModel(output, trainedModel(training.model, state), ['huggingface'], defaultStorage, { merge: true });
+    return trainedModel(training.model, state);
+  }
+
+  async function merge(model: string, options: PretrainedOptions = {}, output = join(folder, 'merged')) {
+    await writeModel(output, await untrained(model, options), ['huggingface'], defaultStorage, { merge: true });
   }
 
   /** Token 31 ends a turn. Token 32 has no embedding, like the image token of Gemma 3 1B. */
@@ -99,6 +103,51 @@ describe('a merged export', function () {
     await defaultStorage.write(join(base, name), content);
     await merge(base);
     assert.deepEqual(await readSafetensors(join(folder, 'merged/model.safetensors')), weights);
+  });
+
+  /** Returns the weights that it wrote. */
+  async function rewritten(model: string, change: (key: string) => string[]) {
+    const base = join(folder, 'base');
+    cpSync(fixture(model), base, { recursive: true });
+    const weights = Object.entries(await readSafetensors(fixture(`${model}/model.safetensors`)));
+    const tensors = weights.flatMap(([key, each]) => change(key).map((name) => ({ name, ...each })));
+    await defaultStorage.write(join(base, 'model.safetensors'), safetensorsFile('', tensors, {}).content);
+    return await readSafetensors(join(base, 'model.safetensors'));
+  }
+
+  it('of a multimodal model has its other weights, its config and the files of its processor', async () => {
+    const weights = await rewritten('qwen3_5', (key) => (key === 'lm_head.weight' ? [key, 'mtp.fc.weight'] : [key]));
+    const base = join(folder, 'base');
+    cpSync(fixture('llama3/tokenizer.json'), join(base, 'tokenizer.json'));
+    const files = ['preprocessor_config.json', 'video_preprocessor_config.json', 'processor_config.json'];
+    for (const name of files) writeFileSync(join(base, name), JSON.stringify({ name }));
+    writeFileSync(join(base, 'chat_template.json'), '{"chat_template": "older"}');
+    writeFileSync(join(folder, 'own.jinja'), 'newer');
+    await merge(base, { chatTemplate: join(folder, 'own.jinja') });
+    assert.deepEqual(await readSafetensors(join(folder, 'merged/model.safetensors')), weights);
+    const config = JSON.parse(readFileSync(join(base, 'config.json'), 'utf8'));
+    assert.deepEqual(readJson('config.json'), { ...config, torch_dtype: 'float32' });
+    for (const name of files) assert.deepEqual(readJson(name), { name });
+    assert.deepEqual(readJson('chat_template.json'), { chat_template: 'newer' });
+  });
+
+  it('of a multimodal model reads keys that are named like the modules', async () => {
+    await rewritten('gemma3-vision', (key) => [key.replace('language_model.model', 'model.language_model')]);
+    await merge(join(folder, 'base'));
+    assert.deepEqual(
+      await readSafetensors(join(folder, 'merged/model.safetensors')),
+      await readSafetensors(fixture('gemma3-vision/model.safetensors')),
+    );
+  });
+
+  it('of a multimodal model says that it needs the base model, which an adapter does not', async () => {
+    await rewritten('mistral3', (key) => [key]);
+    const model = await untrained(join(folder, 'base'));
+    rmSync(join(folder, 'base'), { recursive: true });
+    const write = (merges: boolean) =>
+      writeModel(join(folder, 'out'), model, ['huggingface'], defaultStorage, { merge: merges });
+    await assert.rejects(write(true), /copies the vision weights of \S+base, but .* export where that model is/);
+    await write(false);
   });
 
   it('does not replace its base model', async () => {

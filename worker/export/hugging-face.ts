@@ -5,7 +5,8 @@ import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { maxBytesOf } from '../hub/repository.ts';
-import { stateDictEntries } from '../hugging-face/load-weights.ts';
+import { openStateDict, stateDictEntries } from '../hugging-face/load-weights.ts';
+import { isTextWeight, multimodalModels, withOverrides } from '../hugging-face/multimodal.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
 import { type ModelTensor, readTensor, valuesOf } from '../model-files/source-tensor.ts';
@@ -27,9 +28,10 @@ export function isReplaced(name: string): boolean {
   );
 }
 
-/** Whether `model` is a LoRA adapter of the model in `folder`, without which it is useless. */
+/** Whether `folder` holds the base model of `model`, and `model` is a LoRA adapter or lacks weights that it has. */
 export function holdsBaseModel(folder: string, { layers: { pretrained } }: TrainedModel): boolean {
-  const base = pretrained?.adapterConfig && pretrained.source?.name;
+  const isPartial = pretrained?.adapterConfig !== undefined || multimodalModels.has(pretrained?.config['model_type']);
+  const base = isPartial ? pretrained?.source?.name : undefined;
   if (base === undefined || !isAbsolute(base)) return false;
   try {
     const [a, b] = [statSync(base, { bigint: true }), statSync(folder, { bigint: true })];
@@ -48,7 +50,10 @@ export interface HuggingFaceOptions extends SafetensorsOptions {
  * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT.
  * @throws StorageError if the model is not a Hugging Face model
  */
-export function huggingFaceFormat({ layers, tensors }: TrainedModel, given: HuggingFaceOptions = {}): ModelFile[] {
+export async function huggingFaceFormat(
+  { layers, tensors }: TrainedModel,
+  given: HuggingFaceOptions = {},
+): Promise<ModelFile[]> {
   const problem = exportProblem(layers);
   if (problem !== undefined) {
     const flag = given.merge ? '--merge' : '--format';
@@ -72,10 +77,13 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel, given: Hugg
   const stateDict = isAdapter
     ? weights
         .filter(({ role }) => role !== 'backbone')
-        .flatMap(entriesOf)
+        .flatMap((mapping) => entriesOf({ ...mapping, keys: mapping.adapterKeys ?? mapping.keys }))
         .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}` }))
-    : weights.filter(({ role }) => role !== 'adapter').flatMap(merged);
-  const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) && { tie_word_embeddings: false };
+    : [
+        ...weights.filter(({ role }) => role !== 'adapter').flatMap(merged),
+        ...(await otherWeights(layers.pretrained!)),
+      ];
+  const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
   const json = (name: string, value: object) => ({
     name,
     content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
@@ -96,9 +104,20 @@ export function huggingFaceFormat({ layers, tensors }: TrainedModel, given: Hugg
     isAdapter
       ? json('base_config.json', config)
       : // transformers 4 calls it torch_dtype.
-        json('config.json', { ...config, ...untied, dtype: options.dtype, torch_dtype: options.dtype }),
+        json('config.json', { ...withOverrides(config, untied), dtype: options.dtype, torch_dtype: options.dtype }),
     ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),
   ];
+}
+
+/** The weights of a multimodal model besides its text model. They stay in the source, and are in no checkpoint. */
+async function otherWeights({ source, config }: PretrainedInfo): Promise<ModelTensor[]> {
+  if (source === undefined || !multimodalModels.has(config['model_type'])) return [];
+  try {
+    return (await openStateDict(source, undefined, true)).filter(({ name }) => !isTextWeight(name));
+  } catch (cause) {
+    const problem = `the export copies the vision weights of ${source.name}, but ${(cause as Error).message}`;
+    throw new StorageError('failed', `${problem}; export where that model is available`, cause);
+  }
 }
 
 /** Why a model has no Hugging Face format, or undefined if it has one. */

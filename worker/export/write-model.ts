@@ -51,7 +51,7 @@ export async function filesOf(
     case 'safetensors':
       return [weightsFile(model, options)];
     case 'huggingface':
-      return huggingFaceFormat(model, options);
+      return await huggingFaceFormat(model, options);
     case 'page':
       return model.history === undefined
         ? []
@@ -89,7 +89,7 @@ export async function writeModel(
   const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
-  if (keepsBase && options.merge)
+  if (keepsBase && (options.merge || model.layers.pretrained?.adapterConfig === undefined))
     throw new StorageError('unusable', `${folder} holds the base model; choose another directory with --output`);
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>

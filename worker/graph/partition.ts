@@ -20,8 +20,11 @@ const minGpuSegmentCost = 1e9;
 export const cpuSlowdown = 20;
 /** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */
 const maxLiveValues = 8;
-/** A longer segment would hand hundreds of buffers to its backward segment, so it becomes part of the middle one. */
-const maxSegmentNodes = 1000;
+/**
+ * More nodes without a possible cut are an unrolled loop. It would hand hundreds of buffers to its backward segment, so
+ * it becomes part of the middle one.
+ */
+const maxUncutNodes = 1000;
 
 /**
  * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
@@ -93,13 +96,14 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
 /** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
   const chosen = new Set<Node>();
-  for (let [start, firstNode] = [0, 0]; ; ) {
+  const afterLoop = possible.find(({ after }, at) => after.id - (possible[at - 1]?.after.id ?? 0) > maxUncutNodes);
+  for (let start = 0; ; ) {
     const ahead = possible.filter(({ cost }) => cost > start + 0.75 * segmentCost);
     const near = ahead.filter(({ cost }, at) => at === 0 || cost <= start + 1.5 * segmentCost);
     const [best] = near.toSorted((a, b) => a.liveBytes - b.liveBytes);
-    if (best === undefined || best.after.id - firstNode > maxSegmentNodes) return chosen;
+    if (best === undefined || best.after.id >= (afterLoop?.after.id ?? Infinity)) return chosen;
     chosen.add(best.after);
-    [start, firstNode] = [best.cost, best.after.id];
+    start = best.cost;
   }
 }
 

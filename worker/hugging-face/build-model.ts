@@ -6,6 +6,7 @@ import { probability, size } from './architectures/architecture.ts';
 import { type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+import { textBackbone } from './multimodal.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
@@ -68,7 +69,7 @@ export function buildModel(
   origin: Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'files'>,
   given: BuildOptions = {},
 ): LayersModel {
-  const { name, architecture, settings } = config;
+  const { name, architecture, multimodal, settings } = config;
   const { data: options } = buildOptions.safeParse(given);
   if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
   const { className, labels } = selectHead(config, options.labels);
@@ -89,18 +90,25 @@ export function buildModel(
     positions,
     maxDocuments,
   });
-  const { inputs, outputs } = architecture.build(nn, settings, { sequenceLength, numLabels: labels?.length });
+  const task = { sequenceLength, numLabels: labels?.length, backbone: multimodal ? textBackbone : 'model' };
+  const { inputs, outputs } = architecture.build(nn, settings, task);
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems = lora?.problems() ?? [];
   if (problems.length > 0) throw modelError(name, ...problems);
 
-  const { savedKey = (key: string) => key } = architecture;
+  const { savedKey = (key: string) => key } = multimodal ?? architecture;
   const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
   const weights = (options.quantization ? quantize(nn.weights, model) : nn.weights).map((each): WeightMapping => {
     if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
-    return { ...each, keys: each.keys.map(savedKey), ...(isNew && { role: 'newHead' }) };
+    return {
+      ...each,
+      keys: each.keys.map(savedKey),
+      ...(each.role === 'saved' && { adapterKeys: each.keys }),
+      ...(each.tiedTo !== undefined && { tiedTo: savedKey(each.tiedTo) }),
+      ...(isNew && { role: 'newHead' }),
+    };
   });
   const described = { ...origin, weights, config: exportedConfig(config.json, className, labels) };
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
@@ -132,8 +140,8 @@ function keepsLabels({ settings }: ParsedConfig, labels: readonly string[]): boo
   return JSON.stringify(pretrainedLabels(settings) ?? labels) === JSON.stringify(labels);
 }
 
-function selectHead({ name, architecture, settings }: ParsedConfig, labels: readonly string[] | undefined) {
-  const { languageModel, classifier } = architecture.classes;
+function selectHead({ name, architecture, multimodal, settings }: ParsedConfig, labels: readonly string[] | undefined) {
+  const { languageModel, classifier } = multimodal ? { languageModel: multimodal.className } : architecture.classes;
   if (labels !== undefined) {
     if (classifier === undefined) throw modelError(name, `${languageModel} is not a classifier; remove labels`);
     return { className: classifier, labels };
@@ -157,6 +165,8 @@ function exportedConfig(json: Json, className: string, labels?: readonly string[
     architectures: [className],
     dtype: json['dtype'] ?? json['torch_dtype'],
     torch_dtype: undefined,
+    // It names Python files, which an export does not have.
+    auto_map: undefined,
   };
 }
 

@@ -2,30 +2,32 @@ import { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
 import { isRecord } from '../program/options.ts';
 import { ProgramError } from '../program/program-error.ts';
-import type { Architecture } from './architectures/architecture.ts';
-import { bert } from './architectures/bert.ts';
-import { gemma3Text, llama, mistral, qwen2, qwen3 } from './architectures/decoder.ts';
-import { gpt2 } from './architectures/gpt2.ts';
-import { resnet } from './architectures/resnet.ts';
-import { vit } from './architectures/vit.ts';
+import { type Architecture, architectures } from './architectures/architecture.ts';
+import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
+
+import './architectures/bert.ts';
+import './architectures/gemma.ts';
+import './architectures/gpt2.ts';
+import './architectures/llama.ts';
+import './architectures/qwen.ts';
+import './architectures/resnet.ts';
+import './architectures/vit.ts';
 
 export type Json = Readonly<Record<string, unknown>>;
 
-export const architectures = new Map<unknown, Architecture>(
-  Object.entries({ bert, gemma3_text: gemma3Text, gpt2, llama, mistral, qwen2, qwen3, resnet, vit }),
-);
+export const isCausal = (className: string) => /CausalLM$|LMHeadModel$|ConditionalGeneration$/.test(className);
 
-export const isCausal = (className: string) => /CausalLM$|LMHeadModel$/.test(className);
-
-export const causalModelTypes = [...architectures]
-  .filter(([, { classes }]) => isCausal(classes.languageModel ?? ''))
-  .map(([type]) => String(type));
+export const causalModelTypes = () =>
+  [...architectures.values()]
+    .filter(({ classes }) => isCausal(classes.languageModel ?? ''))
+    .map(({ modelType }) => modelType);
 
 const common = z.object({
   model_type: z.string(),
   architectures: z.array(z.string()).default([]),
   initializer_range: z.number().positive().default(0.02),
   id2label: z.record(z.string(), z.string()).optional(),
+  eos_token_id: z.unknown().optional(),
 });
 
 /** Settings for bookkeeping, generation and the Trainer, which do not change the logits. */
@@ -33,17 +35,16 @@ const ignoredSettings = new Set([
   ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task problem_type'.split(' '),
   ...'use_cache gradient_checkpointing chunk_size_feed_forward tokenizer_class task_specific_params'.split(' '),
   ...'return_dict output_attentions output_hidden_states do_sample max_length temperature top_k top_p'.split(' '),
-  ...'bos_token_id eos_token_id pad_token_id sep_token_id cache_implementation unsloth_fixed unsloth_version'.split(
-    ' ',
-  ),
+  ...'bos_token_id pad_token_id sep_token_id cache_implementation unsloth_fixed unsloth_version'.split(' '),
 ]);
 
 export interface ParsedConfig {
   /** Names the model in errors. */
   name: string;
   architecture: Architecture;
+  multimodal: Multimodal | undefined;
   json: Json;
-  /** With defaults. */
+  /** With defaults. Those of a multimodal model are its text model's. */
   settings: z.output<typeof common> & Json;
 }
 
@@ -52,22 +53,13 @@ export interface ParsedConfig {
  * meaning of its own, as for `sliding_window`.
  */
 export function parseConfig(name: string, json: Json): ParsedConfig {
-  const architecture = architectures.get(json['model_type']);
-  if (architecture === undefined) {
-    if ('vision_config' in json)
-      throw modelError(
-        name,
-        'it has a vision encoder, which is not supported; use a text-only model, such as Gemma 3 1B',
-      );
-    const supported = [...architectures.keys()].join(', ');
-    throw modelError(
-      name,
-      `model_type ${JSON.stringify(json['model_type'])} is not supported; use one of ${supported}`,
-    );
-  }
+  const text = textConfig(json);
+  if (json['quantization_config'] ?? text['quantization_config']) throw quantizedError(name);
+  const architecture = architectures.get(text['model_type']);
+  if (architecture === undefined) throw modelError(name, unsupportedType(json, text['model_type']));
   const schemas = new Map<string, z.ZodType>(Object.entries(architecture.config.shape));
   const isSet = ([key, value]: [string, unknown]) => value !== null || schemas.get(key)?.safeParse(null).success;
-  const given = Object.fromEntries(Object.entries(json).filter(isSet));
+  const given = Object.fromEntries(Object.entries(text).filter(isSet));
   const [shared, own] = [common.safeParse(given), architecture.config.safeParse(given)];
   const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
   const problems = [
@@ -77,7 +69,24 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
       .map((key) => `${key} in config.json is not supported; if it has no effect, set config: { ${key}: null }`),
   ];
   if (problems.length > 0 || !shared.success) throw modelError(name, ...problems);
-  return { name, architecture, json, settings: { ...own.data, ...shared.data } };
+  const multimodal = multimodalModels.get(json['model_type']);
+  return { name, architecture, multimodal, json, settings: { ...own.data, ...shared.data } };
+}
+
+function unsupportedType(json: Json, type: unknown): string {
+  const problem = `model_type ${JSON.stringify(type)} is not supported`;
+  const supported = [...architectures.keys(), ...multimodalModels.keys()].map(String).sort().join(', ');
+  const settings = Object.entries({ ...json, ...(json['text_config'] as Json | undefined) });
+  if (settings.some(([key, value]) => /^(num|n|moe)_(\w+_)?experts$/.test(key) && Number(value) > 1))
+    return `${problem}, because mixtures of experts are out of scope; use a dense model of type ${supported}`;
+  if ('vision_config' in json && type === json['model_type']) return `${problem}; use a model of type ${supported}`;
+  const own = 'write it with defineArchitecture, and name that file in training.program.architecture';
+  return `${problem}; use a model of type ${supported}, or ${own}`;
+}
+
+export function quantizedError(name: string): ProgramError {
+  const advice = 'use the unquantized model, and for QLoRA set lora and quantization: nf4';
+  return modelError(name, `the checkpoint is quantized, and such weights cannot be trained; ${advice}`);
 }
 
 export function parseJson(model: string, file: string, content: Buffer): Json {

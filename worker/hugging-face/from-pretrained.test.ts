@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { transforms } from '../data/image/transforms.ts';
@@ -42,9 +42,16 @@ describe('fromPretrained', function () {
     use_sliding_window: null,
   };
   const refused: [string, Json, BuildOptions, RegExp][] = [
-    ['llama', { model_type: 'mixtral' }, {}, /model_type "mixtral" is not supported; use one of bert, gemma3_text/],
+    ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; use a model of type bert, gemma3, .*defineArch/],
+    ['llama', { model_type: 'mixtral', num_local_experts: 8 }, {}, /mixtures of experts are out of scope; use a dense/],
+    ['qwen3_5', { model_type: 'qwen3_5_moe', text_config: { num_experts: 8 } }, {}, /mixtures of experts are out/],
+    ['mistral3', { model_type: 'llava' }, {}, /model_type "llava" is not supported; use a model of type [\w, ]+$/],
+    ['qwen3_5', { num_hidden_layers: 1, layer_types: null }, {}, /which also have model.language_model.layers.1/],
+    ['mistral3', { tie_word_embeddings: true }, {}, /ties lm_head to the embedding, but their weights differ/],
+    ['gemma3-vision', { final_logit_softcapping: 30 }, {}, /final_logit_softcapping in config.json is not supported/],
+    ['llama', { rope_parameters: { partial_rotary_factor: 0.5 } }, {}, /has no partial_rotary_factor/],
     ['bert', { architectures: ['BertForQuestionAnswering'] }, {}, /architecture BertForQuestionAnswering is not/],
-    ['llama', { quantization_config: {}, sliding_window: 4 }, {}, /quantization_config in .* sliding_window in/],
+    ['llama', { clip_qkv: 8, sliding_window: 4 }, {}, /clip_qkv in .* sliding_window in/],
     ['llama', { rope_scaling: { type: 'dynamic', factor: 2 } }, {}, /rope_scaling: .*dynamic.* is not supported/],
     ['gpt2', { scale_attn_by_inverse_layer_idx: true }, {}, /scale_attn_by_inverse_layer_idx: true in config.json/],
     ['vit', { hidden_act: 'quick_gelu' }, {}, /hidden_act: "quick_gelu" in config.json is not supported/],
@@ -78,6 +85,29 @@ describe('fromPretrained', function () {
       cpSync(fixture('gpt2'), folder, { recursive: true });
       renameSync(join(folder, 'model.safetensors'), join(folder, 'pytorch_model.bin'));
       await assert.rejects(fromPretrained(folder), /only in a pickle file \(pytorch_model.bin\)/);
+    } finally {
+      rmSync(folder, { recursive: true });
+    }
+  });
+
+  it('says that a checkpoint is quantized, also if its config.json does not', async () => {
+    const folder = mkdtempSync(join(tmpdir(), 'hayate-fp8-'));
+    try {
+      const config = JSON.parse(readFileSync(fixture('qwen3/config.json'), 'utf8'));
+      writeFileSync(join(folder, 'config.json'), JSON.stringify({ ...config, quantization_config: { bits: 8 } }));
+      const key = 'model.layers.0.self_attn.q_proj.weight';
+      const header = JSON.stringify({
+        [`${key}_scale_inv`]: { dtype: 'F32', shape: [1, 1], data_offsets: [0, 4] },
+        [key]: { dtype: 'F8_E4M3', shape: [24, 8], data_offsets: [4, 196] },
+      });
+      const size = new Uint8Array(BigUint64Array.of(BigInt(header.length)).buffer);
+      writeFileSync(join(folder, 'model.safetensors'), Buffer.concat([size, Buffer.from(header), Buffer.alloc(196)]));
+      const message = `${folder}: the checkpoint is quantized, and such weights cannot be trained; use the unquantized model, and for QLoRA set lora and quantization: nf4`;
+      for (const overrides of [{}, { quantization_config: null }]) {
+        const model = async () =>
+          (await fromPretrained(folder, { config: overrides })).build(tf, { sequenceLength: 8 });
+        await assert.rejects(load(model), (error: Error) => error.message.endsWith(message));
+      }
     } finally {
       rmSync(folder, { recursive: true });
     }
@@ -125,7 +155,7 @@ describe('fromPretrained', function () {
       return tf.model({ inputs, outputs: tf.layers.dense({ name: 'own', units: 2 }).apply(output) as never });
     });
     assert.match(messages?.[0] ?? '', /^32 of the 34 weights/);
-    assert.throws(() => huggingFaceFormat(trainedModel(training.model, state)), /added or removed own\/kernel/);
+    await assert.rejects(huggingFaceFormat(trainedModel(training.model, state)), /added or removed own\/kernel/);
   });
 
   it('follows the image processor', async () => {
@@ -155,8 +185,12 @@ describe('fromConfig', () => {
     }
   });
 
-  it('says that a model with a vision encoder is not supported', () => {
-    assert.throws(() => fromConfig({ model_type: 'gemma3', vision_config: {} }), /vision encoder.*text-only/);
+  it('takes the settings of the published Qwen3.5, Phi-4-mini and Gemma 3 4B that transformers does not save', () => {
+    const qwen = { attn_output_gate: true, mamba_ssm_dtype: 'float32', mlp_only_layers: [], mtp_num_hidden_layers: 1 };
+    fromConfig({ model_type: 'qwen3_5', text_config: qwen, vision_config: {}, video_token_id: 248_057 });
+    fromConfig({ model_type: 'phi3', auto_map: {}, full_attn_mod: 1, interpolate_factor: 1, lm_head_bias: false });
+    const gemma = { hidden_size: 2560, rope_scaling: { factor: 8, rope_type: 'linear' }, sliding_window: 1024 };
+    fromConfig({ model_type: 'gemma3', text_config: gemma, vision_config: {}, eos_token_id: [1, 106] });
   });
 
   it('says to merge a LoRA adapter that is given as the model', async () => {

@@ -11,12 +11,13 @@ import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
 import { weightsFileOf } from './load-weights.ts';
+import { withOverrides } from './multimodal.ts';
 import { loadChatTemplate, pretrainedTokenizer, withChatTemplate } from './tokenizer-files.ts';
 
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
   revision?: string | undefined;
-  /** Overrides settings of config.json. Null removes one. Default: none. */
+  /** Overrides settings of config.json, or of a multimodal model's `text_config`. Null removes one. Default: none. */
   config?: Json | undefined;
   /** Replaces the chat template, also in exports: a `.jinja` file's path or URL, or another model. Default: none. */
   chatTemplate?: string | undefined;
@@ -45,8 +46,9 @@ export function allowMissingWeights(): void {
 }
 
 /**
- * Opens a Llama, Qwen, Mistral, Gemma, GPT-2, BERT, ViT or ResNet model, like `from_pretrained` of transformers for
- * PyTorch. This reads only its config and tokenizer. The result of `build` gets the weights when training starts.
+ * Opens a Llama, Qwen, Mistral, Gemma, Phi, GPT-2, BERT, ViT or ResNet model, or one of {@link defineArchitecture},
+ * like `from_pretrained` of transformers for PyTorch. This reads only its config and tokenizer. The result of `build`
+ * gets the weights when training starts. Of a multimodal model, it is the text model.
  * @param model `owner/name` on the Hugging Face Hub, or the absolute path or file URL of a folder
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
  * @example
@@ -82,7 +84,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
   const readJson = (file: string) => parseJson(name, file, read(file));
 
-  const config = parseConfig(name, { ...readJson('config.json'), ...options.config });
+  const config = parseConfig(name, withOverrides(readJson('config.json'), options.config));
   // A job that resumes from a checkpoint needs no weights in the cache.
   if (needsWeights && unavailable === undefined) weightsFileOf(repository);
   // These are copied into checkpoints and exports. Loading the tokenizer checks its file.

@@ -9,10 +9,14 @@ import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
 import type { PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
-import { isCausal, modelError, parseJson } from './config.ts';
+import { isCausal, modelError, parseJson, quantizedError } from './config.ts';
+import { isTextWeight, multimodalModels, textConfig } from './multimodal.ts';
 
 /** Constants that older versions of transformers saved with the weights. */
 const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
+
+/** The scales of FP8, GPTQ, AWQ, bitsandbytes and compressed-tensors. The values beside them are not even read. */
+const quantizationScales = /\.(weight_scale(_inv)?|scales|absmax|quant_map|SCB)$/;
 
 /** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
 export function weightsFileOf({ source, names, unavailable }: Repository): string {
@@ -91,8 +95,13 @@ export async function matchStateDict(
   modelName: string,
   layout: StateLayout,
   { weights: mappings, config }: Pick<PretrainedInfo, 'weights' | 'config'>,
-  stateDict: readonly StreamedTensor[],
+  whole: readonly StreamedTensor[],
 ): Promise<WeightMatch> {
+  if (whole.some(({ name }) => quantizationScales.test(name))) throw quantizedError(modelName);
+  const multimodal = multimodalModels.get(config['model_type']);
+  const stateDict = multimodal
+    ? whole.filter(({ name }) => isTextWeight(name)).map((each) => ({ ...each, name: multimodal.savedKey(each.name) }))
+    : whole;
   const shapes = new Map(allTensors(layout).map(({ name, shape }) => [name, shape]));
   // Early BERT checkpoints say gamma and beta.
   const byKey = new Map(
@@ -128,8 +137,9 @@ export async function matchStateDict(
   const embeddingKey = mappings[0]!.keys[0]!;
   checkBackbone(modelName, leftOver, byKey.has(embeddingKey) ? embeddingKey.replace(/\..*/, '.') : '');
   // Some files repeat a tied head. If it differs, transformers does not tie it.
-  const head = leftOver.find(({ name }) => name === 'lm_head.weight');
-  if (head !== undefined && config['tie_word_embeddings'] !== false && isCausal(String(config['architectures']))) {
+  const head = leftOver.find(({ name }) => /(^|\.)lm_head\.weight$/.test(name));
+  const isTied = textConfig(config)['tie_word_embeddings'] !== false;
+  if (head !== undefined && isTied && isCausal(String(config['architectures']))) {
     if (!(await startEqually(head, find(embeddingKey)))) {
       const advice = 'set config: { tie_word_embeddings: false }';
       throw modelError(modelName, `config.json ties lm_head to the embedding, but their weights differ; ${advice}`);

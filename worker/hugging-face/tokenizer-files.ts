@@ -13,6 +13,8 @@ type Paths = ReadonlyMap<string, string>;
 
 const templateFile = 'chat_template.jinja';
 const configFile = 'tokenizer_config.json';
+/** Older processors of multimodal models have their own copy of the template. */
+const processorTemplateFile = 'chat_template.json';
 const generationFile = 'generation_config.json';
 
 const read = (paths: Paths, file: string) => readConfined(paths.get(file)!, maxBytesOf(file));
@@ -20,7 +22,7 @@ const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
 
 /** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
-export async function pretrainedTokenizer(paths: Paths, { name, json, settings }: ParsedConfig): Promise<Tokenizer> {
+export async function pretrainedTokenizer(paths: Paths, { name, settings }: ParsedConfig): Promise<Tokenizer> {
   const config = { ...readJson(name, paths, 'special_tokens_map.json'), ...readJson(name, paths, configFile) };
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, prependSchemeOf(config));
   const rows = Number(settings['vocab_size']);
@@ -37,9 +39,9 @@ export async function pretrainedTokenizer(paths: Paths, { name, json, settings }
     if (key.endsWith('_token') && typeof token === 'string') specialTokens[key] = token;
   }
   const eosToken = specialTokens['eos_token'];
-  const eosTokenId = eosToken === undefined ? [json['eos_token_id']].flat()[0] : tokenizer.tokenToId(eosToken);
-  const chatTemplate = templateOf(paths, config);
-  const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? json['eos_token_id']].flat();
+  const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
+  const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
+  const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? settings.eos_token_id].flat();
   return {
     ...tokenizer,
     vocabSize: needed,
@@ -69,6 +71,10 @@ export function withChatTemplate(
   const changedFiles: Record<string, string> = {
     // Readers from before transformers 4.47 look only in the config.
     ...(given !== undefined && { [templateFile]: given, [configFile]: changed(configFile, { chat_template: given }) }),
+    ...(given !== undefined &&
+      paths.has(processorTemplateFile) && {
+        [processorTemplateFile]: changed(processorTemplateFile, { chat_template: given }),
+      }),
     ...(!isStopping && { [generationFile]: changed(generationFile, { eos_token_id: stopTokenIds }) }),
   };
   return { tokenizer: { ...own, ...(chatTemplate !== undefined && { chatTemplate }), stopTokenIds }, changedFiles };

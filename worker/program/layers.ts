@@ -2,6 +2,7 @@ import { createRequire } from 'node:module';
 import { z } from 'zod';
 import type { LayersModel, SymbolicTensor as TfSymbolicTensor } from '../engine/tf.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
+import type { GatedDeltaRuleOptions } from '../engine/tfjs/layers/gated-delta-rule.ts';
 import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
@@ -11,6 +12,7 @@ import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-he
 import { integer, isRecord, matching, mustBe, optionProblems, options, select } from './options.ts';
 
 export type {
+  GatedDeltaRuleOptions,
   LayerOptions,
   LoraDenseOptions,
   LoraEmbeddingOptions,
@@ -79,9 +81,14 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     qkNorm: options(rmsNorm).optional(),
     rotary: select((value) =>
       isRecord(value) && 'frequencies' in value
-        ? options({ frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')) })
+        ? options({
+            frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
+            scale: positive.optional(),
+          })
         : options({ theta: positive }),
     ).optional(),
+    temperature: options({ beta: positive, period: integer(1) }).optional(),
+    outputGate: flag,
     useBias: flag,
     useOutputBias: flag,
     dropout,
@@ -89,6 +96,34 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     outputInitializer: initializer,
     lora: options({ ...lora, targets: z.array(z.enum(['q', 'k', 'v', 'qkv', 'output'])) }).optional(),
   });
+}
+
+/**
+ * The linear attention of Gated DeltaNet (Yang et al., 2025), without its projections. Apply it to `[qkv, b, a]`, or
+ * for packed documents to `[qkv, b, a, positions]`. The output is `[batchSize, length, valueHeads, valueHeadDim]`.
+ *
+ * - `qkv` is `[batchSize, length, features]`, with all query heads, then all key heads, then all value heads. It goes
+ *   through a causal depthwise convolution with `conv_kernel` and SiLU. Queries and keys are then normalized.
+ * - `b` and `a` are `[batchSize, length, valueHeads]`. A token writes to its head's state with the strength sigmoid(b),
+ *   after the state has decayed by exp(−exp(`a_log`) · softplus(a + `dt_bias`)).
+ * - Where `positions`, int32 `[batchSize, length]`, restarts at 0, so do the state and the convolution.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const linearAttention = gatedDeltaRule({ numKeyHeads: 16, keyHeadDim: 128 });
+ */
+export function gatedDeltaRule(settings: GatedDeltaRuleOptions): Layer {
+  const sizes = { numKeyHeads: integer(1), keyHeadDim: integer(1), kernelSize: integer(1).optional() };
+  return create('gatedDeltaRule', settings, { ...sizes, kernelInitializer: initializer });
+}
+
+/**
+ * Computes SiLU(a) · b, where a and b are the halves of the last axis (Shazeer, 2020).
+ * @throws TypeError if an option or the shape of the input is invalid
+ * @example
+ * const gating = swiGlu();
+ */
+export function swiGlu(settings: LayerOptions = {}): Layer {
+  return create('swiGlu', settings, {});
 }
 
 /**

@@ -1,6 +1,7 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { codeFieldOf } from '@hayate/crds/program.ts';
 import { z } from 'zod';
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
 import { applyNetworkSettings } from '../io/network.ts';
@@ -12,15 +13,18 @@ import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
 import { provideToPrograms } from './provided-packages.ts';
 import { withMathRandom } from './seeded-random.ts';
 
-/** The worker config schema guarantees that exactly one field is set. */
+/** The worker config schema guarantees that either `builtin` or `module` is set. */
 export interface ProgramSource {
   builtin?: BuiltinName | undefined;
   /** Absolute, or relative to the worker's working directory; .ts, .js or .mjs. */
   module?: string | undefined;
+  /** With `builtin`, a module that calls `defineArchitecture`. */
+  architecture?: string | undefined;
 }
 
-/** Absolute path of the program's module, or undefined for a built-in program. */
-export function moduleFile({ module }: ProgramSource, workingDirectory: string): string | undefined {
+/** Absolute path of the user's module: the program's, or the architecture of a built-in program if it has one. */
+export function moduleFile(source: ProgramSource, workingDirectory: string): string | undefined {
+  const module = source[codeFieldOf(source)];
   return module === undefined ? undefined : path.resolve(workingDirectory, module);
 }
 
@@ -29,20 +33,25 @@ export function moduleFile({ module }: ProgramSource, workingDirectory: string):
  * @param seed of Math.random while its module runs
  */
 export async function loadProgram(source: ProgramSource, workingDirectory: string, seed = 0): Promise<TrainingProgram> {
-  if (source.builtin !== undefined) return loadBuiltin(source.builtin);
-  const file = moduleFile(source, workingDirectory) ?? '';
+  const [file, field] = [moduleFile(source, workingDirectory), codeFieldOf(source)];
+  if (file === undefined) return loadBuiltin(source.builtin!);
   // Require a regular file: reading a FIFO would block until it has a writer.
   if (statSync(file, { throwIfNoEntry: false })?.isFile() !== true) {
     const advice =
-      source.module === file
+      source[field] === file
         ? 'give the path of a .ts or .js module'
-        : `training.program.module is ${source.module}, which is relative to ${workingDirectory}; use hayate submit to upload a local program, or give its absolute path in the image or its path in program.configMap`;
-    throw new ProgramError('moduleMissing', `there is no program at ${file}; ${advice}`);
+        : `training.program.${field} is ${source[field]}, which is relative to ${workingDirectory}; use hayate submit to upload a local program, or give its absolute path in the image or its path in program.configMap`;
+    throw new ProgramError('moduleMissing', `there is no ${source.builtin ? field : 'program'} at ${file}; ${advice}`);
   }
   provideToPrograms();
   applyNetworkSettings(process.env, console.warn);
   const problems: string[] = [];
   const { value: program } = await withMathRandom(seed, 'module', () => importDefault(file, problems));
+  if (source.builtin !== undefined) {
+    if (isRecord(program) && 'modelType' in program) return loadBuiltin(source.builtin);
+    const advice = 'write `export default defineArchitecture({ … })`';
+    throw new ProgramError('notAProgram', `${file} is not an architecture; ${advice}`);
+  }
   if (problems.length === 0) problems.push(...problemsOf(program));
   if (problems.length > 0) {
     throw new ProgramError('notAProgram', `${file} is not a training program: ${problems.join('; ')}`);

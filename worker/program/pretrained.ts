@@ -4,6 +4,8 @@ export interface WeightMapping {
   name: string;
   /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
   keys: readonly string[];
+  /** For a module that is `saved`, its keys in an adapter's file, which are never renamed. */
+  adapterKeys?: readonly string[];
   /** The size of that axis for each key, if there are several. */
   units?: readonly number[];
   /** PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. */
@@ -65,4 +67,7 @@ export const copiedFiles = [
   'chat_template.jinja',
   'generation_config.json',
   'preprocessor_config.json',
+  'video_preprocessor_config.json',
+  'processor_config.json',
+  'chat_template.json',
 ];

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync, realpathSync, statSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
 import path from 'node:path';
-import type { ProgramSource } from './load.ts';
+import { moduleFile, type ProgramSource } from './load.ts';
 import { provided } from './provided-packages.ts';
 import { referencesIn, stripTypesQuietly } from './references.ts';
 import { resolveAsNode, typeScriptSource } from './resolution.ts';
@@ -75,11 +75,12 @@ export interface SourceFile {
 
 /**
  * Digests of a program's module and the local files that it imports. Missing files are omitted, because loading the
- * program reports them. Empty for a built-in program.
+ * program reports them. Empty for a built-in program without an architecture.
  */
-export function sourceFiles({ module }: ProgramSource, workingDirectory: string): SourceFile[] {
+export function sourceFiles(source: ProgramSource, workingDirectory: string): SourceFile[] {
+  const module = moduleFile(source, workingDirectory);
   if (module === undefined) return [];
-  const [entry, ...others] = programFiles(path.resolve(workingDirectory, module));
+  const [entry, ...others] = programFiles(module);
   if (entry === undefined) return [];
   return [entry, ...others]
     .map(({ file, text }) => ({

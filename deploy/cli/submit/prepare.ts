@@ -1,4 +1,5 @@
 import path from 'node:path';
+import { codeFieldOf, type ProgramSpec } from '@hayate/crds/program.ts';
 import { apiVersion, resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { version } from '@hayate/crds/version.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
@@ -48,7 +49,7 @@ export function prepare(
   const image = object.spec.workers.template?.spec?.containers?.[0]?.image;
   const fromImage = (why: string): Prepared => {
     const notices = [`${manifest.name}: ${module} ${why}, so the workers load it from their image ${image}`];
-    return { ok: true, submission: { job: withProgram(job, { module }), program: undefined, notices } };
+    return { ok: true, submission: { job: withCode(job, module), program: undefined, notices } };
   };
   const [entry, ...others] = files;
   if (entry === undefined) {
@@ -86,7 +87,7 @@ function submissionOf(shownName: string, job: TrainingJob, packed: Packed): Subm
       : [
           `${shownName}: ${files} ${omitted.length === 1 ? 'is' : 'are'} not uploaded, since only code is; put data on a volume or into an image`,
         ];
-  return { job: withProgram(job, { module, configMap }), program, notices };
+  return { job: withCode(job, module, configMap), program, notices };
 }
 
 /** Resolves generateName on the client, because the name of the job's ConfigMap contains the job name. */
@@ -96,7 +97,9 @@ function named(job: TrainingJob, { namespace, suffix }: { namespace: string; suf
   return { ...job, metadata: { ...metadata, name, namespace: metadata.namespace ?? namespace } };
 }
 
-function withProgram(job: TrainingJob, program: TrainingJob['spec']['training']['program']): TrainingJob {
+function withCode(job: TrainingJob, file: string, configMap?: ProgramSpec['configMap']): TrainingJob {
+  const { program: given } = job.spec.training;
+  const program = { ...given, [codeFieldOf(given)]: file, ...(configMap && { configMap }) };
   return { ...job, spec: { ...job.spec, training: { ...job.spec.training, program } } };
 }
 

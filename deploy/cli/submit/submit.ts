@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { codeFieldOf } from '@hayate/crds/program.ts';
 import { type Phase, resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { nameSuffix } from '@hayate/local/api/backend.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
@@ -66,7 +67,8 @@ export async function submit(
 function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] {
   const problems: string[] = [];
   const submissions = jobs.flatMap((job) => {
-    const { module } = job.object.spec.training.program;
+    const { program: source } = job.object.spec.training;
+    const module = source[codeFieldOf(source)];
     const files = job.relativeModule === undefined || module === undefined ? [] : programFiles(module);
     const prepared = prepare(job, files, { namespace, suffix: nameSuffix(randomBytes) });
     const program = prepared.ok ? prepared.submission.program : undefined;

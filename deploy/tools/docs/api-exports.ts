@@ -63,7 +63,7 @@ function parse(file: string): Module {
     const node = statement.type === 'ExportNamedDeclaration' ? statement.declaration : statement;
     const name = node && nameOf(node);
     if (!node || !name) return [];
-    return [{ name, file, doc: docOf(statement, comments, text), ...signatureOf(node, text) }];
+    return [{ name, file, doc: docOf(statement, comments, text), ...signatureOf(node, text, comments) }];
   });
   const exports = () =>
     exported.flatMap(({ moduleRequest, exportName: { name } }) =>
@@ -81,16 +81,23 @@ function nameOf(node: Node): string | undefined {
 
 function docOf({ start }: Span, comments: readonly Comment[], text: string): string {
   const last = comments.findLast(({ end }) => end <= start);
-  return last?.value.startsWith('*') && text.slice(last.end, start) === '\n' ? last.value.slice(1) : '';
+  return last?.value.startsWith('*') && /^\n *$/.test(text.slice(last.end, start)) ? last.value.slice(1) : '';
 }
 
-function signatureOf(declaration: Node, text: string): Pick<Declaration, 'signature' | 'references'> {
+function signatureOf(
+  declaration: Node,
+  text: string,
+  comments: readonly Comment[],
+): Pick<Declaration, 'signature' | 'references'> {
   const references = new Set<string>();
   let signature = '';
   let copied = declaration.start;
   const visit = (node: Node): void => {
-    if (node.type === 'BlockStatement') {
-      signature += text.slice(copied, node.start).trimEnd();
+    const isMember = node.type === 'PropertyDefinition' || node.type === 'MethodDefinition';
+    const isHidden =
+      isMember && (node.key.type === 'PrivateIdentifier' || docOf(node, comments, text).includes('@internal'));
+    if (isHidden || node.type === 'BlockStatement') {
+      signature += text.slice(copied, node.start).replace('/** @internal */', '').trimEnd();
       copied = node.end;
       return;
     }

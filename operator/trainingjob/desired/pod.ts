@@ -157,6 +157,6 @@ export function withMount(pod: Pod, volume: Volume, mountPath: string, variables
 }
 
 /** Strips the ConfigMap reference, so that workers do not treat a renamed ConfigMap as a changed program. */
-function withoutMount({ builtin, module }: ProgramSpec): ProgramSpec {
-  return { builtin, module };
+function withoutMount({ builtin, module, architecture }: ProgramSpec): ProgramSpec {
+  return { builtin, module, architecture };
 }

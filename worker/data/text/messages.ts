@@ -120,7 +120,9 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
     const kind = partKinds.get(type);
     if (type === 'tool_call') result.calls = result.calls.concat(jsonOf(body));
     else if (kind === undefined)
-      throw new Error(`${name} has a part of the type ${textOf(type)}, but only training on text is supported`);
+      throw new Error(
+        `${name} has a part of the type ${textOf(type)}, but only training on text is supported; images, audio and video are out of scope, so remove such rows`,
+      );
     else if (typeof body === 'string') result[kind] += body;
     else throw new Error(`the content of ${name} is not a string or a list of text parts`);
   }

@@ -1,30 +1,76 @@
 import { z } from 'zod';
-import type { Modules, Node } from './modules.ts';
+import type { SymbolicTensor } from '../../program/layers.ts';
+import { callable, isRecord, matching, optionProblems, options } from '../../program/options.ts';
+import type { Modules } from './modules.ts';
 
-/** Sizes that are not in config.json. */
+/** What a model takes from the options of `build`, and from the multimodal model that it may be part of. */
 export interface Task {
-  /** Throws if the length is unset or above `maxLength`. */
+  /** Returns the tokens per sample. Throws ProgramError if they are unset or above `maxLength`. */
   sequenceLength: (maxLength: number) => number;
-  /** Undefined for a language model. */
+  /** The classes of a classifier. Undefined for a language model. */
   numLabels: number | undefined;
+  /** The module with a decoder's embedding and layers: `model`, or `model.language_model` in a multimodal model. */
+  backbone: string;
 }
 
 /** A `model_type` of transformers. */
 export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
-  /** The supported classes. */
-  classes: { languageModel?: string; classifier?: string };
-  /** The supported settings of config.json, with the defaults of transformers. */
+  /** The `model_type` of config.json. */
+  modelType: string;
+  /** The supported classes. The name of a causal language model ends in `CausalLM` or `LMHeadModel`. */
+  classes: Partial<Record<'languageModel' | 'classifier', string>>;
+  /** The supported settings of config.json, with the defaults of transformers. A model with others is refused. */
   config: Schema;
   /** Settings that the supported classes of transformers do not read either. */
   unusedSettings?: RegExp;
-  /** PEFT's default `target_modules`. */
+  /** The default of `lora.targetModules`. */
   loraTargets: readonly string[];
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
   savedKey?: (name: string) => string;
-  build(nn: Modules, config: z.output<Schema>, task: Task): { inputs: Node | Node[]; outputs: Node };
+  /** Connects the inputs to the logits. Only weights that `nn` creates are loaded and exported. */
+  build(
+    nn: Modules,
+    config: z.output<Schema>,
+    task: Task,
+  ): { inputs: SymbolicTensor | SymbolicTensor[]; outputs: SymbolicTensor };
 }
 
-export const defineArchitecture = <Schema extends z.ZodObject>(architecture: Architecture<Schema>) => architecture;
+/** By `model_type`. */
+export const architectures = new Map<unknown, Architecture>();
+
+const architectureSchema = options({
+  modelType: z.string(),
+  classes: options({ languageModel: z.string().optional(), classifier: z.string().optional() }),
+  // Not instanceof: a program may bring its own copy of zod.
+  config: matching((value) => isRecord(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
+  unusedSettings: z.instanceof(RegExp).optional(),
+  loraTargets: z.array(z.string()),
+  savedKey: callable('must be a function').optional(),
+  build: callable('must be a function: (nn, config, task) => decoder(nn, config, task)'),
+});
+
+/**
+ * Lets `fromPretrained` and `fromConfig` build models of a `model_type`, like `AutoModel.register` of transformers. It
+ * replaces an earlier definition of that type. For a built-in program, make the result the default export of a file,
+ * and name that file in `training.program.architecture`.
+ * @throws TypeError if a field is invalid
+ * @example
+ * export default defineArchitecture({
+ *   modelType: 'my_llama',
+ *   classes: { languageModel: 'MyLlamaForCausalLM' },
+ *   config: decoderConfig,
+ *   loraTargets: ['q_proj', 'v_proj'],
+ *   build: (nn, config, task) => decoder(nn, config, task),
+ * });
+ */
+export function defineArchitecture<Schema extends z.ZodObject>(
+  architecture: Architecture<Schema>,
+): Architecture<Schema> {
+  const problems = optionProblems(architectureSchema, architecture, 'defineArchitecture');
+  if (problems.length > 0) throw new TypeError(problems.join('; '));
+  architectures.set(architecture.modelType, architecture);
+  return architecture;
+}
 
 export const size = z
   .int()

@@ -1,25 +1,24 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openEngine } from '../../engine/open.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
 import { trainedModel, writeModel } from '../../export/write-model.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
-import { type Case, fineTune, fixture, readSafetensors, relativeError } from '../testing/fine-tune.ts';
-
-const cases: Record<string, Case> = JSON.parse(readFileSync(fixture('../cases.json'), 'utf8'));
+import { addSmolLm3, cases, fineTune, fixture, readSafetensors, relativeError } from '../testing/fine-tune.ts';
 
 describe('tiny Hugging Face checkpoints', function () {
   this.timeout(120_000);
   let folder: string;
+  before(addSmolLm3);
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'hayate-hugging-face-'));
   });
   afterEach(() => rmSync(folder, { recursive: true }));
 
   async function assertMatches(name: string, engine: 'wasm' | 'xla') {
-    const given = cases[name] as Case;
+    const given = cases[name]!;
     const wasm = await openEngine('wasm');
     const trainer = engine === 'wasm' ? wasm : await openTestEngine(engine);
     const { training, trained, ...actual } = await fineTune(
@@ -44,7 +43,11 @@ describe('tiny Hugging Face checkpoints', function () {
       const merged = join(folder, 'merged');
       const options = { merge: true, dtype: 'float32' } as const;
       await writeModel(merged, trainedModel(training.model, trained), ['huggingface'], defaultStorage, options);
-      const { before } = await fineTune({ model: merged, learningRate: 0 }, join(folder, 'unused'), wasm);
+      const { before } = await fineTune(
+        { model: merged, learningRate: 0, length: given.length ?? 8 },
+        join(folder, 'unused'),
+        wasm,
+      );
       const error = relativeError(before, expected['after']?.data);
       assert.ok(error < 1e-4, `merged: ${error}`);
     }
@@ -54,11 +57,11 @@ describe('tiny Hugging Face checkpoints', function () {
   for (const name of Object.keys(cases)) {
     it(`${name}: logits, three AdamW steps and the export match transformers`, () => assertMatches(name, 'wasm'));
 
-    it(`${name}: XLA matches too, with fused attention ${name === 'llama-lora' || name === 'gemma3-lora' ? '@native' : '@long'}`, async () => {
+    it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed'].includes(name) ? '@native' : '@long'}`, async () => {
       const { captured } = await assertMatches(name, 'xla');
       assert.equal(
         captured.nodes.filter(({ kernel }) => kernel === 'Attention').length,
-        name.includes('resnet') ? 0 : 2,
+        name.includes('resnet') ? 0 : name.includes('qwen3_5') ? 1 : 2,
       );
     });
   }

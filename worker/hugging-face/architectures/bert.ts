@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { applyLayers, classTokenPooling } from '../../program/layers.ts';
+import { applyLayers, classTokenPooling, type Layer, type SymbolicTensor } from '../../program/layers.ts';
 import { defineArchitecture, depth, only, positive, probability, size, width } from './architecture.ts';
-import { activation, type Layer, type Modules, type Node } from './modules.ts';
+import { activation, type Modules } from './modules.ts';
 
 /** The settings of BERT's encoder, with the defaults of BERT-base. ViT uses the same. */
 export const encoderConfig = {
@@ -29,7 +29,8 @@ const schema = z.object({
 type Config = z.output<typeof schema>;
 
 /** BERT (Devlin et al., 2018). */
-export const bert = defineArchitecture({
+defineArchitecture({
+  modelType: 'bert',
   classes: { languageModel: 'BertForMaskedLM', classifier: 'BertForSequenceClassification' },
   config: schema,
   unusedSettings: /^(directionality|output_past|pooler_\w+)$/,
@@ -54,8 +55,13 @@ export const bert = defineArchitecture({
   },
 });
 
-function encoderLayer(nn: Modules, config: Config, at: string, [x, mask]: [Node, Node]): Node {
-  const addAndNormalize = (name: string, input: Node, output: Node) =>
+function encoderLayer(
+  nn: Modules,
+  config: Config,
+  at: string,
+  [x, mask]: [SymbolicTensor, SymbolicTensor],
+): SymbolicTensor {
+  const addAndNormalize = (name: string, input: SymbolicTensor, output: SymbolicTensor) =>
     applyLayers(
       nn.add(input, applyLayers(output, nn.dropout(config.hidden_dropout_prob))),
       nn.layerNorm(`${at}.${name}.LayerNorm`, config.layer_norm_eps),

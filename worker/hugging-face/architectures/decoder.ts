@@ -1,10 +1,10 @@
 import { z } from 'zod';
-import { applyLayers } from '../../program/layers.ts';
-import { defineArchitecture, depth, only, positive, probability, size, type Task, width } from './architecture.ts';
-import { type Activation, activation, type Layer, type Module, type Modules, type Node } from './modules.ts';
-import { type RopeParameters, ropeOf, ropeParameters } from './rope.ts';
+import { applyLayers, type MultiHeadAttentionOptions, type SymbolicTensor } from '../../program/layers.ts';
+import { depth, only, positive, probability, size, type Task, width } from './architecture.ts';
+import { activation, type Module, type Modules } from './modules.ts';
+import { type RopeParameters, ropeParameters, rotaryOf } from './rope.ts';
 
-/** The settings that all decoders have, with the defaults of Llama. */
+/** The settings of config.json that all decoders have, with the defaults of Llama. Add others with `extend`. */
 export const decoderConfig = z.object({
   vocab_size: size.default(32_000),
   hidden_size: width.default(4096),
@@ -25,6 +25,8 @@ export const decoderConfig = z.object({
   rope_theta: positive.default(10_000),
   partial_rotary_factor: only(1),
 });
+
+/** The result of parsing config.json with {@link decoderConfig} or an extension of it. */
 type DecoderConfig = z.output<typeof decoderConfig>;
 
 export const layerTypes = z
@@ -39,209 +41,121 @@ export const oneTypePerLayer = [
   { path: ['layer_types'] as string[], error: 'expected one for each of num_hidden_layers' },
 ] as const;
 
-/** How the attention of one layer differs from Llama's. */
-export interface AttentionBlock {
-  useBias?: boolean;
-  useOutputBias?: boolean;
-  slidingWindow?: number | undefined;
-  qkNorm?: { epsilon: number; zeroCentered?: boolean };
-  /** Of the scores, before YaRN's factor. */
-  scale?: number;
-  rope?: RopeParameters & { rope_theta: number };
+/** How a decoder differs from Llama. `path` is the name of a decoder layer, such as `model.layers.0`. */
+export interface DecoderOptions {
+  /** Follows the embedding. Default: nothing. */
+  afterEmbedding?: Module[];
+  /** Creates each normalization. Default: `nn.rmsNorm` with `rms_norm_eps`. */
+  norm?: (name: string) => Module;
+  /** A layer's first residual branch. Default: {@link selfAttention}, named `self_attn`. */
+  attention?: (path: string, layer: number) => Module;
+  /** Its second branch. Default: {@link gatedMlp}, named `mlp`. */
+  mlp?: (path: string, layer: number) => Module;
+  /** The names of the normalizations before and after each branch. Default: those of Llama, which has none after. */
+  normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
 }
 
-/** How a decoder differs from Llama. */
-export interface Blocks {
-  /** Follows the embedding. */
-  afterEmbedding?: Layer[];
-  norm?: (name: string) => Layer;
-  attention?: (layer: number) => AttentionBlock;
-  mlp?: { activation?: Activation; useBias?: boolean };
-  /** The names of the normalizations around each of a layer's two residual branches. */
-  normNames?: Record<'attention' | 'mlp', { before: string; after?: string }>;
-}
-
-const preNorm = { attention: { before: 'input_layernorm' }, mlp: { before: 'post_attention_layernorm' } };
-
-/** A causal transformer with rotary embeddings, grouped-query attention, gated MLPs and RMS normalization. */
-export function decoder(nn: Modules, config: DecoderConfig, task: Task, blocks: Blocks = {}) {
-  const { vocab_size, hidden_size, rms_norm_eps } = config;
-  const { afterEmbedding = [], norm = (name) => nn.rmsNorm(name, { epsilon: rms_norm_eps }) } = blocks;
-  const normNames: Blocks['normNames'] = blocks.normNames ?? preNorm;
+/**
+ * A causal language model: an embedding, layers with two residual branches each, a normalization and the output head.
+ * @returns the token ids, `[batchSize, length]`, and the logits, `[batchSize, length, vocab_size]`
+ * @throws ProgramError if the sequence length exceeds `max_position_embeddings`
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { norm: (name) => nn.layerNorm(name, 1e-5) });
+ */
+export function decoder(
+  nn: Modules,
+  config: DecoderConfig,
+  task: Task,
+  options: DecoderOptions = {},
+): { inputs: SymbolicTensor; outputs: SymbolicTensor } {
+  const {
+    afterEmbedding = [],
+    norm = (name) => nn.rmsNorm(name, { epsilon: config.rms_norm_eps }),
+    attention = (path) => selfAttention(nn, config, `${path}.self_attn`),
+    mlp = (path) => gatedMlp(nn, config, `${path}.mlp`),
+    normNames = { attention: ['input_layernorm'], mlp: ['post_attention_layernorm'] },
+  } = options;
   const shape = [task.sequenceLength(config.max_position_embeddings)];
   const inputs = nn.tf.input({ name: 'input_ids', shape, dtype: 'int32' });
-  const embedding = nn.embedding('model.embed_tokens', vocab_size, hidden_size);
+  const embedding = nn.embedding(`${task.backbone}.embed_tokens`, config.vocab_size, config.hidden_size);
 
   let x = applyLayers(inputs, embedding, ...afterEmbedding);
   for (let layer = 0; layer < config.num_hidden_layers; layer++) {
-    const at = `model.layers.${layer}`;
-    const residual = (input: Node, branch: Module, { before, after }: (typeof normNames)['mlp']) =>
-      nn.residual(input, norm(`${at}.${before}`), branch, ...(after === undefined ? [] : [norm(`${at}.${after}`)]));
-    x = residual(x, attention(nn, config, `${at}.self_attn`, blocks.attention?.(layer)), normNames.attention);
-    x = residual(x, gatedMlp(nn, config, `${at}.mlp`, blocks.mlp), normNames.mlp);
+    const path = `${task.backbone}.layers.${layer}`;
+    const norms = (name: string | undefined) => (name === undefined ? [] : [norm(`${path}.${name}`)]);
+    const residual = (branch: Module, [before, after]: (string | undefined)[]) =>
+      nn.residual(x, ...norms(before), branch, ...norms(after));
+    x = residual(attention(path, layer), normNames.attention);
+    x = residual(mlp(path, layer), normNames.mlp);
   }
   const head = config.tie_word_embeddings
     ? nn.tiedHead('lm_head', embedding)
-    : nn.linear('lm_head', vocab_size, { useBias: false });
-  return { inputs, outputs: applyLayers(x, norm('model.norm'), head) };
+    : nn.linear('lm_head', config.vocab_size, { useBias: false });
+  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.norm`), head) };
 }
 
-function attention(nn: Modules, config: DecoderConfig, name: string, block: AttentionBlock = {}): Module {
+/** How an attention differs from Llama's. */
+export interface SelfAttentionOptions
+  extends Pick<
+    MultiHeadAttentionOptions,
+    'useBias' | 'useOutputBias' | 'slidingWindow' | 'qkNorm' | 'scale' | 'outputGate' | 'temperature'
+  > {
+  /** The rotary embeddings, or false for none. Default: those of config.json. */
+  rope?: RopeParameters | false | undefined;
+  /** Whether `qkv_proj` takes the place of `q_proj`, `k_proj` and `v_proj`. Default: false. */
+  fused?: boolean;
+}
+
+/**
+ * Causal grouped-query attention with rotary embeddings, like `LlamaAttention`. It keeps packed documents apart.
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { attention: (path) => selfAttention(nn, config, `${path}.attn`, { rope: false }) });
+ */
+export function selfAttention(
+  nn: Modules,
+  config: DecoderConfig,
+  name: string,
+  { rope = ropeOfConfig(config), fused = false, ...options }: SelfAttentionOptions = {},
+): Module {
   const { num_attention_heads: numHeads, head_dim: headDim = config.hidden_size / numHeads } = config;
-  const {
-    rope = withTheta(config.rope_scaling ?? config.rope_parameters, config.rope_theta),
-    scale = headDim ** -0.5,
-    ...differences
-  } = block;
-  const { frequencies, attentionFactor } = ropeOf(rope, headDim, config.max_position_embeddings);
-  return nn.attention(name, {
-    projections: { q: 'q_proj', k: 'k_proj', v: 'v_proj', output: 'o_proj' },
-    numHeads,
-    numKeyValueHeads: config.num_key_value_heads ?? numHeads,
-    headDim,
-    causal: true,
-    rotary: { frequencies },
-    scale: scale * attentionFactor ** 2,
-    useBias: config.attention_bias,
-    dropout: config.attention_dropout,
-    ...differences,
-  });
-}
-
-/** @param theta applies unless the parameters have their own */
-export function withTheta(parameters: RopeParameters | undefined, theta: number) {
-  return { ...(parameters ?? { rope_type: 'default' as const }), rope_theta: parameters?.rope_theta ?? theta };
-}
-
-function gatedMlp(nn: Modules, config: DecoderConfig, name: string, block: Blocks['mlp'] = {}): Module {
-  const { activation: gating = config.hidden_act, useBias = false } = block;
-  const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias });
+  const sizes = { headDim, maxLength: config.max_position_embeddings };
   return (x) => {
-    const gate = applyLayers(x, linear('gate_proj', config.intermediate_size), nn.activation(gating));
-    const up = applyLayers(x, linear('up_proj', config.intermediate_size));
-    return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
+    const attention = nn.attention(name, {
+      projections: { ...(fused ? { qkv: 'qkv_proj' } : { q: 'q_proj', k: 'k_proj', v: 'v_proj' }), output: 'o_proj' },
+      numHeads,
+      numKeyValueHeads: config.num_key_value_heads ?? numHeads,
+      headDim,
+      causal: true,
+      scale: headDim ** -0.5,
+      ...(rope && { rotary: rotaryOf(rope, { ...sizes, length: x.shape[1]! }) }),
+      useBias: config.attention_bias,
+      dropout: config.attention_dropout,
+      ...options,
+    });
+    return applyLayers(x, attention);
   };
 }
 
-/** Llama 1 to 3 (Touvron et al., 2023) and SmolLM2. */
-export const llama = defineArchitecture({
-  classes: { languageModel: 'LlamaForCausalLM' },
-  config: decoderConfig.extend({ mlp_bias: z.boolean().default(false), rope_interleaved: only(false) }),
-  unusedSettings: /^(is_llama_config|pretraining_tp)$/,
-  loraTargets: ['q_proj', 'v_proj'],
-  build: (nn, config, task) => decoder(nn, config, task, { mlp: { useBias: config.mlp_bias } }),
-});
-
-const { shape } = decoderConfig;
-
-/** Mistral (Jiang et al., 2023): Llama with a sliding window in every layer. */
-export const mistral = defineArchitecture({
-  classes: { languageModel: 'MistralForCausalLM' },
-  config: decoderConfig.extend({
-    intermediate_size: shape.intermediate_size.unwrap().default(14_336),
-    num_key_value_heads: width.nullable().default(8),
-    max_position_embeddings: size.default(131_072),
-    sliding_window: size.nullable().default(4096),
-  }),
-  unusedSettings: /^pretraining_tp$/,
-  loraTargets: ['q_proj', 'v_proj'],
-  build: (nn, config, task) =>
-    decoder(nn, config, task, {
-      attention: () => ({ useBias: false, slidingWindow: config.sliding_window ?? undefined }),
-    }),
-});
-
-const qwenConfig = decoderConfig.extend({
-  vocab_size: size.default(151_936),
-  intermediate_size: shape.intermediate_size.unwrap().default(22_016),
-  num_key_value_heads: width.nullable().default(32),
-  max_position_embeddings: size.default(32_768),
-  use_sliding_window: z.boolean().default(false),
-  sliding_window: size.nullable().default(4096),
-  max_window_layers: z.int().min(0).default(28),
-  layer_types: layerTypes,
-  use_mrope: only(false),
-});
-
-/** Despite its name, `max_window_layers` counts the first layers, which have no window. */
-function windowOf(config: z.output<typeof qwenConfig>, layer: number): number | undefined {
-  const { layer_types: types, use_sliding_window, max_window_layers } = config;
-  const slides = types === undefined ? layer >= max_window_layers : types[layer] === 'sliding_attention';
-  return use_sliding_window && slides ? (config.sliding_window ?? undefined) : undefined;
+/** Before transformers 5, some of the rotary parameters were settings of their own. */
+export function ropeOfConfig(config: DecoderConfig): RopeParameters {
+  const { rope_theta, partial_rotary_factor, rope_scaling, rope_parameters } = config;
+  const share = Number(partial_rotary_factor ?? 1);
+  return { rope_type: 'default', rope_theta, partial_rotary_factor: share, ...(rope_scaling ?? rope_parameters) };
 }
 
-/** Qwen2 and Qwen2.5 (Yang et al., 2024): Llama with biases for queries, keys and values. */
-export const qwen2 = defineArchitecture({
-  classes: { languageModel: 'Qwen2ForCausalLM' },
-  config: qwenConfig.refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
-  build: (nn, config, task) =>
-    decoder(nn, config, task, {
-      attention: (layer) => ({ useBias: true, useOutputBias: false, slidingWindow: windowOf(config, layer) }),
-    }),
-});
-
-/** Qwen3 (Yang et al., 2025): Llama with normalized queries and keys. */
-export const qwen3 = defineArchitecture({
-  classes: { languageModel: 'Qwen3ForCausalLM' },
-  config: qwenConfig.extend({ head_dim: shape.head_dim.unwrap().default(128) }).refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
-  build: (nn, config, task) =>
-    decoder(nn, config, task, {
-      attention: (layer) => ({ qkNorm: { epsilon: config.rms_norm_eps }, slidingWindow: windowOf(config, layer) }),
-    }),
-});
-
-const gemmaConfig = decoderConfig.extend({
-  vocab_size: size.default(262_208),
-  hidden_size: width.default(2304),
-  intermediate_size: shape.intermediate_size.unwrap().default(9216),
-  num_hidden_layers: depth.default(26),
-  num_attention_heads: width.default(8),
-  num_key_value_heads: width.default(4),
-  head_dim: shape.head_dim.unwrap().default(256),
-  max_position_embeddings: size.default(131_072),
-  hidden_activation: activation.default('gelu_pytorch_tanh'),
-  tie_word_embeddings: z.boolean().default(true),
-  query_pre_attn_scalar: positive.default(256),
-  sliding_window: size.default(4096),
-  sliding_window_pattern: size.default(6),
-  layer_types: layerTypes,
-  rope_parameters: z
-    .strictObject({ full_attention: ropeParameters.optional(), sliding_attention: ropeParameters.optional() })
-    .optional(),
-  rope_theta: positive.default(1_000_000),
-  rope_local_base_freq: positive.default(10_000),
-  use_bidirectional_attention: only(false),
-});
-
 /**
- * The text models of Gemma 3 (Gemma Team, 2025): Llama with scaled embeddings, normalized queries, keys and branch
- * outputs, and a sliding window in five of six layers.
+ * Computes down_proj(hidden_act(gate_proj(x)) · up_proj(x)), like `LlamaMLP`. It has no biases by default.
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { mlp: (path) => gatedMlp(nn, config, `${path}.mlp`, { useBias: true }) });
  */
-export const gemma3Text = defineArchitecture({
-  classes: { languageModel: 'Gemma3ForCausalLM' },
-  config: gemmaConfig.refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
-
-  build(nn, config, task) {
-    const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };
-    return decoder(nn, { ...config, rope_parameters: undefined }, task, {
-      afterEmbedding: [nn.tf.layers.rescaling({ scale: Math.sqrt(config.hidden_size) })],
-      norm: (name) => nn.rmsNorm(name, norm),
-      attention: (layer) => ({ qkNorm: norm, scale: config.query_pre_attn_scalar ** -0.5, ...reachOf(config, layer) }),
-      mlp: { activation: config.hidden_activation },
-      normNames: {
-        attention: { before: 'input_layernorm', after: 'post_attention_layernorm' },
-        mlp: { before: 'pre_feedforward_layernorm', after: 'post_feedforward_layernorm' },
-      },
-    });
-  },
-});
-
-function reachOf(config: z.output<typeof gemmaConfig>, layer: number): AttentionBlock {
-  const { layer_types: types, rope_parameters: { full_attention, sliding_attention } = {} } = config;
-  if (types === undefined ? (layer + 1) % config.sliding_window_pattern > 0 : types[layer] === 'sliding_attention')
-    return { slidingWindow: config.sliding_window, rope: withTheta(sliding_attention, config.rope_local_base_freq) };
-  return { rope: withTheta(config.rope_scaling ?? full_attention, full_attention?.rope_theta ?? config.rope_theta) };
+export function gatedMlp(nn: Modules, config: DecoderConfig, name: string, { useBias = false } = {}): Module {
+  const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias });
+  return (x) => {
+    const gate = applyLayers(x, linear('gate_proj', config.intermediate_size), nn.activation(config.hidden_act));
+    const up = applyLayers(x, linear('up_proj', config.intermediate_size));
+    return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
+  };
 }

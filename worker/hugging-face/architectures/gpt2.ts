@@ -4,7 +4,8 @@ import { defineArchitecture, depth, only, probability, size, width } from './arc
 import { activation } from './modules.ts';
 
 /** GPT-2 (Radford et al., 2019). */
-export const gpt2 = defineArchitecture({
+defineArchitecture({
+  modelType: 'gpt2',
   classes: { languageModel: 'GPT2LMHeadModel' },
   config: z.object({
     vocab_size: size.default(50_257),

@@ -1,20 +1,23 @@
 import { z } from 'zod';
-import type { LayersModel, Tf } from '../../engine/tf.ts';
+import type { Tf } from '../../engine/tf.ts';
 import {
   applyLayers,
   classToken,
+  type GatedDeltaRuleOptions,
+  gatedDeltaRule,
+  type Layer,
   loraDense,
   loraEmbedding,
+  type MultiHeadAttentionOptions,
   multiHeadAttention,
   positionEmbedding,
+  type RmsNormalizationOptions,
   rmsNormalization,
+  type SymbolicTensor,
   tiedOutputHead,
 } from '../../program/layers.ts';
 import type { WeightMapping } from '../../program/pretrained.ts';
 import type { LoraTargets, ModuleKind } from './lora-targets.ts';
-
-export type Node = ReturnType<Tf['input']>;
-export type Layer = LayersModel['layers'][number];
 
 const activations = {
   gelu: 'gelu',
@@ -25,22 +28,27 @@ const activations = {
   swish: 'swish',
   tanh: 'tanh',
 } as const;
+/** The `hidden_act` of config.json. */
 export type Activation = keyof typeof activations;
 export const activation = z.enum(Object.keys(activations) as Activation[]);
 
+/** Options of a linear module. */
 interface LinearOptions {
+  /** Default: true. */
   useBias?: boolean;
-  /** GPT-2's `Conv1D` stores its weight as `[inputs, outputs]`. */
+  /** Whether the weight is stored as `[inputs, outputs]`, as in GPT-2's `Conv1D`. Default: false. */
   isConv1D?: boolean;
 }
 
-type AttentionOptions = Parameters<typeof multiHeadAttention>[0] &
-  LinearOptions & {
-    headDim: number;
-    dropout: number;
-    /** The submodule of each projection. */
-    projections: Record<'q' | 'k' | 'v' | 'output', string> | Record<'qkv' | 'output', string>;
-  };
+/** Options of an attention module. */
+interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
+  /** Features of each head. */
+  headDim: number;
+  /** Dropout rate of the attention weights. */
+  dropout: number;
+  /** The submodule of each projection. */
+  projections: Record<'q' | 'k' | 'v' | 'output', string> | Record<'qkv' | 'output', string>;
+}
 
 interface ModuleOptions {
   initializerRange: number;
@@ -48,29 +56,33 @@ interface ModuleOptions {
   /** Overrides config.json. */
   attentionDropout: number | undefined;
   /** The input `position_ids` of a packed model. */
-  positions: Node | undefined;
+  positions: SymbolicTensor | undefined;
   maxDocuments: number | undefined;
 }
 
 /** A layer, or a function that also gives one other inputs. */
-export type Module = Layer | ((x: Node) => Node);
+export type Module = Layer | ((x: SymbolicTensor) => SymbolicTensor);
 
 /**
  * The counterparts of `torch.nn` modules. Each method creates a public layer with the name of the PyTorch module, and
  * records the state dict keys of its weights. With LoRA, it also freezes the layer or adds an adapter.
  */
 export class Modules {
+  /** TensorFlow.js, for layers without weights. */
   readonly tf: Tf;
+  /** @internal */
   readonly weights: WeightMapping[] = [];
   readonly #options: ModuleOptions;
   readonly #initializer: ReturnType<Tf['initializers']['zeros']>;
 
+  /** @internal */
   constructor(tf: Tf, options: ModuleOptions) {
     this.tf = tf;
     this.#options = options;
     this.#initializer = tf.initializers.randomNormal({ stddev: options.initializerRange });
   }
 
+  /** `nn.Linear`. */
   linear(name: string, units: number, { useBias = true, isConv1D = false }: LinearOptions = {}): Layer {
     const { treatment, trainable, role } = this.#select(name, 'linear');
     this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
@@ -105,11 +117,13 @@ export class Modules {
     return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
   }
 
+  /** {@link multiHeadAttention}, which keeps packed documents apart. */
   attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
     const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true, useOutputBias = useBias } = options;
     const { lora, positions, maxDocuments, attentionDropout: dropout = options.dropout } = this.#options;
     const inputs = 'qkv' in projections ? [projections.qkv] : [projections.q, projections.k, projections.v];
-    const units = [numHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
+    const queryHeads = options.outputGate ? 2 * numHeads : numHeads;
+    const units = [queryHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
     const mapInputs = (weight: string, key: string, layout: WeightMapping['layout']) => {
       const keys = inputs.map((module) => `${name}.${module}.${key}`);
       const parts = keys.length > 1 && { units };
@@ -133,6 +147,20 @@ export class Modules {
     return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true, maxDocuments }));
   }
 
+  /** Applies {@link gatedDeltaRule} to `[qkv, b, a]`, with the weights `conv1d`, `A_log` and `dt_bias` of `name`. */
+  gatedDeltaRule(name: string, inputs: SymbolicTensor[], options: GatedDeltaRuleOptions): SymbolicTensor {
+    this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
+    this.#map(name, { a_log: 'A_log', dt_bias: 'dt_bias' });
+    const layer = gatedDeltaRule({
+      ...options,
+      name,
+      kernelInitializer: this.#initializer,
+      trainable: this.#trainable,
+    });
+    return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
+  }
+
+  /** `nn.Embedding`. */
   embedding(name: string, inputDim: number, outputDim: number): Layer {
     const { treatment, trainable, role } = this.#select(name, 'embedding');
     this.#map(name, { embeddings: 'weight' }, 'same', role);
@@ -157,11 +185,13 @@ export class Modules {
     return positionEmbedding({ name, ...(maxLength !== undefined && { maxLength }), ...options });
   }
 
+  /** ViT's `cls_token`. */
   classToken(name: string): Layer {
     this.weights.push({ name: `${name}/token`, keys: [name], layout: 'same', role: 'backbone' });
     return classToken({ name, trainable: this.#trainable });
   }
 
+  /** `nn.Conv2d`, with the channels last. */
   conv2d(name: string, options: Parameters<Tf['layers']['conv2d']>[0]): Layer {
     this.#map(name, { kernel: 'weight' }, 'transposed');
     if (options.useBias !== false) this.#map(name, { bias: 'bias' });
@@ -173,37 +203,43 @@ export class Modules {
     });
   }
 
+  /** `nn.BatchNorm2d`. */
   batchNorm(name: string): Layer {
     this.#map(name, { gamma: 'weight', beta: 'bias', moving_mean: 'running_mean', moving_variance: 'running_var' });
     return this.tf.layers.batchNormalization({ name, momentum: 0.9, epsilon: 1e-5, trainable: this.#trainable });
   }
 
+  /** `nn.LayerNorm`. */
   layerNorm(name: string, epsilon: number): Layer {
     const { trainable, role } = this.#select(name, 'other');
     this.#map(name, { gamma: 'weight', beta: 'bias' }, 'same', role);
     return this.tf.layers.layerNormalization({ name, epsilon, trainable });
   }
 
-  rmsNorm(name: string, options: { epsilon: number; zeroCentered?: boolean }): Layer {
+  /** {@link rmsNormalization}. */
+  rmsNorm(name: string, options: RmsNormalizationOptions): Layer {
     const { trainable, role } = this.#select(name, 'other');
     this.#map(name, { gamma: 'weight' }, 'same', role);
     return rmsNormalization({ ...options, name, trainable });
   }
 
+  /** `ACT2FN` of transformers. */
   activation(name: Activation): Layer {
     return this.tf.layers.activation({ activation: activations[name] });
   }
 
+  /** `nn.Dropout`. */
   dropout(rate: number): Layer {
     return this.tf.layers.dropout({ rate });
   }
 
-  add(...terms: Node[]): Node {
+  /** Sums tensors of one shape. */
+  add(...terms: SymbolicTensor[]): SymbolicTensor {
     return applyLayers(terms, this.tf.layers.add());
   }
 
   /** Returns `x + layers(x)`. */
-  residual(x: Node, ...layers: Module[]): Node {
+  residual(x: SymbolicTensor, ...layers: Module[]): SymbolicTensor {
     return this.add(x, applyLayers(x, ...layers));
   }
 

@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { applyLayers } from '../../program/layers.ts';
+import { applyLayers, type Layer, type SymbolicTensor } from '../../program/layers.ts';
 import { defineArchitecture, only, size } from './architecture.ts';
-import { type Layer, type Modules, type Node } from './modules.ts';
+import type { Modules } from './modules.ts';
 
 const schema = z
   .object({
@@ -26,7 +26,8 @@ const schema = z
   });
 
 /** ResNet v1.5 (He et al., 2015). */
-export const resnet = defineArchitecture({
+defineArchitecture({
+  modelType: 'resnet',
   classes: { classifier: 'ResNetForImageClassification' },
   config: schema,
   unusedSettings: /^(out_features|out_indices|stage_names)$/,
@@ -62,7 +63,7 @@ interface Block {
   strides: number;
 }
 
-function residualBlock(nn: Modules, at: string, x: Node, { type, channels, strides }: Block): Node {
+function residualBlock(nn: Modules, at: string, x: SymbolicTensor, { type, channels, strides }: Block): SymbolicTensor {
   const reduced = Math.floor(channels / 4);
   const conv = (index: number, ...sizes: Convolution) => convLayer(nn, `${at}.layer.${index}`, sizes);
   const relu = () => nn.tf.layers.reLU();

@@ -14,7 +14,8 @@ const savedNames = {
 };
 
 /** The Vision Transformer (Dosovitskiy et al., 2020). */
-export const vit = defineArchitecture({
+defineArchitecture({
+  modelType: 'vit',
   classes: { classifier: 'ViTForImageClassification' },
   config: z.object({
     image_size: size.max(4096).default(224),

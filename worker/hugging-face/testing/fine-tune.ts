@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, allTensors } from '../../checkpoint/state-buffer.ts';
@@ -12,6 +13,7 @@ import { initialWeightsSource } from '../../model-files/initial-weights.ts';
 import { readWeights } from '../../model-files/read-weights.ts';
 import { readTensor } from '../../model-files/source-tensor.ts';
 import type { LossFunction, TrainingProgram } from '../../program/define.ts';
+import { loadProgram } from '../../program/load.ts';
 import { initialize } from '../../rank/compute/initialize.ts';
 import { postedOf, trainSingleRank } from '../../step/testing/train-single-rank.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
@@ -27,7 +29,18 @@ export interface Case {
   modulesToSave?: string[];
   /** Adds a cosine schedule, and weight decay as in the Trainer. */
   recipe?: boolean;
+  /** Tokens per sample. Default: 8. */
+  length?: number;
+  packed?: boolean;
 }
+
+/** Each has a reference among the fixtures. */
+export const cases: Record<string, Case> = JSON.parse(readFileSync(fixture('../cases.json'), 'utf8'));
+
+export const smolLm3 = join(import.meta.dirname, '../../../deploy/examples/hugging-face/smollm3.ts');
+
+/** Defines the guide's architecture, as a job does. */
+export const addSmolLm3 = () => loadProgram({ builtin: 'causal-lm', architecture: smolLm3 }, '/');
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
 export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}) {
@@ -39,20 +52,27 @@ export async function start(program: TrainingProgram, engine: Engine, parameters
   return { training, state, messages: match?.messages };
 }
 
-/** Trains for three steps like reference.py, and exports to `folder`. `eager` computes the logits. */
-export async function fineTune(
-  { model, learningRate, targetModules, modulesToSave, recipe }: Case,
-  folder: string,
-  eager: Engine,
-  engine = eager,
-) {
+/** The program of reference.py. Two ranks get one sample each. */
+export async function programOf({
+  model,
+  learningRate,
+  targetModules,
+  modulesToSave,
+  recipe,
+  length = 8,
+  packed = false,
+}: Case) {
   const { config } = await fromPretrained(model);
   const rates = Object.keys(config).filter((key) => key.includes('drop'));
   const { build } = await fromPretrained(model, { config: Object.fromEntries(rates.map((key) => [key, 0])) });
-  const { inputs, y } = batchOf(config);
+  const { inputs, y } = batchOf(config, length, packed);
   const program: TrainingProgram = {
     model: (tf) =>
-      build(tf, { sequenceLength: 8, lora: targetModules && { rank: 2, alpha: 4, targetModules, modulesToSave } }),
+      build(tf, {
+        sequenceLength: length,
+        packed,
+        lora: targetModules && { rank: 2, alpha: 4, targetModules, modulesToSave },
+      }),
     loss: 'sparseSoftmaxCrossEntropy',
     optimizer: () => ({
       kind: 'adamw',
@@ -63,10 +83,19 @@ export async function fineTune(
         weightDecay: { rate: 2, except: 'vectors' },
       }),
     }),
-    *data() {
-      for (;;) yield { x: inputs['x'] ?? inputs, y };
+    *data({ rank, worldSize }) {
+      const own = (all: Feeds[string]) =>
+        all.subarray((rank * all.length) / worldSize, ((rank + 1) * all.length) / worldSize);
+      const x = Object.fromEntries(Object.entries(inputs).map(([name, values]) => [name, own(values)]));
+      for (;;) yield { x: x['x'] ?? x, y: own(y) };
     },
   };
+  return { program, inputs, y };
+}
+
+/** Trains for three steps like reference.py, and exports to `folder`. `eager` computes the logits. */
+export async function fineTune(given: Case, folder: string, eager: Engine, engine = eager) {
+  const { program, inputs, y } = await programOf(given);
   const { training, state } = await start(program, engine);
   for (const { name, data } of state.tensors)
     if (/lora_a$|embed_tokens\/lora_b$/.test(name)) data.set(sines(data.length, 0.1));
@@ -81,12 +110,25 @@ export async function fineTune(
 type Feeds = Record<string, Float32Array | Int32Array>;
 const sines = (length: number, scale = 1) => Float32Array.from({ length }, (_, at) => scale * Math.sin(at));
 
-function batchOf({ model_type, image_size, vocab_size, architectures }: Json): { inputs: Feeds; y: Int32Array } {
+function batchOf(
+  { model_type, image_size, vocab_size, architectures }: Json,
+  length: number,
+  packed: boolean,
+): { inputs: Feeds; y: Int32Array } {
   const classes = Int32Array.of(0, 2);
   if (typeof image_size === 'number') return { inputs: { x: sines(2 * image_size ** 2 * 3) }, y: classes };
-  const tokens = (of: (at: number) => number) => Int32Array.from({ length: 16 }, (_, at) => of(at));
+  const tokens = (of: (at: number) => number) => Int32Array.from({ length: 2 * length }, (_, at) => of(at));
   const id = (at: number) => 1 + ((at * 1009) % (Number(vocab_size) - 1));
-  const y = String(architectures).includes('Classification') ? classes : tokens((at) => (at < 14 ? id(at + 1) : -100));
+  const y = String(architectures).includes('Classification')
+    ? classes
+    : tokens((at) => (at < 2 * length - 2 ? id(at + 1) : -100));
+  const starts = [
+    [0, 3, 64, 70],
+    [0, 1, 6, 135],
+  ];
+  const position = (at: number) =>
+    (at % length) - starts[Math.floor(at / length)]!.findLast((first) => first <= at % length)!;
+  if (packed) return { inputs: { input_ids: tokens(id), position_ids: tokens(position) }, y };
   if (model_type !== 'bert') return { inputs: { x: tokens(id) }, y };
   const [attention_mask, token_type_ids] = [tokens((at) => Number(at < 14)), tokens((at) => (at >> 2) % 2)];
   return { inputs: { input_ids: tokens(id), attention_mask, token_type_ids }, y };

@@ -3,11 +3,13 @@
 reference.py fixtures                 rewrites fixtures/: tiny random checkpoints and their references;
                                       run methods_reference.py afterwards
 reference.py compare CASE EXPORT OUT  writes the reference of a case (JSON) to OUT, with the logits of Hayate's EXPORT
+reference.py compare_all CASES FOLDER the same for each case N, with the exports FOLDER/N and FOLDER/N-merged
 
 The inputs and the optimizer are those of fine-tune.ts.
 """
 
 import json
+import re
 import shutil
 import string
 import sys
@@ -24,17 +26,17 @@ def sines(*shape):
     return torch.arange(torch.Size(shape).numel(), dtype=torch.float64).sin().float().reshape(shape)
 
 
-def batch_of(config):
+def batch_of(config, length=8):
     classes = torch.tensor([0, 2])
     if config.model_type in ("vit", "resnet"):
         size = getattr(config, "image_size", 224)
         return {"pixel_values": sines(2, size, size, 3).permute(0, 3, 1, 2).contiguous()}, classes
-    at = torch.arange(16).reshape(2, 8)
-    ids, labels = (1 + (at + shift) * 1009 % (config.vocab_size - 1) for shift in (0, 1))
+    at = torch.arange(2 * length).reshape(2, length)
+    ids, labels = (1 + (at + shift) * 1009 % (config.get_text_config().vocab_size - 1) for shift in (0, 1))
     inputs = {"input_ids": ids}
     if config.model_type == "bert":
         inputs |= {"attention_mask": (at < 14).long(), "token_type_ids": at // 4 % 2}
-    return inputs, classes if "Classification" in config.architectures[0] else labels.masked_fill(at >= 14, -100)
+    return inputs, classes if "Classification" in config.architectures[0] else labels.masked_fill(at >= 2 * length - 2, -100)
 
 
 def load(name, **options):
@@ -42,9 +44,20 @@ def load(name, **options):
     return model_class.from_pretrained(name, dtype=torch.float32, output_loading_info=True, **options)
 
 
+def forward(model, case):
+    """Runs each packed document alone, because transformers carries the delta rule's state across them on CPUs."""
+    length = case.get("length", 8)
+    inputs, _ = batch_of(model.config, length)
+    if not case.get("packed"):
+        return model(**inputs).logits
+    rows = zip(inputs["input_ids"], ([3, 64, 70], [1, 6, 135]))
+    documents = [ids for row, starts in rows for ids in row.tensor_split(starts) if len(ids)]
+    return torch.cat([model(input_ids=ids[None]).logits[0] for ids in documents]).reshape(2, length, -1)
+
+
 @torch.no_grad()
-def logits_of(model):
-    return model.eval()(**batch_of(model.config)[0]).logits.contiguous()
+def logits_of(model, case={}):
+    return forward(model.eval(), case).contiguous()
 
 
 def remove_bessel_correction(module, inputs, _output):
@@ -60,15 +73,16 @@ def fine_tune(case):
         heads = [name for name, _ in model.named_modules() if name in ("bert.pooler.dense", "classifier")]
         saved = heads or case.get("modulesToSave")
         lora = peft.LoraConfig(r=2, lora_alpha=4, target_modules=case["targetModules"], modules_to_save=saved)
+        lora.exclude_modules = r".*\.(visual|vision_tower|multi_modal_projector)\..*"
         model = peft.get_peft_model(model, lora)
         for name, weight in model.named_parameters():
             if "lora_A" in name or "lora_embedding" in name:
                 weight.data.copy_(0.1 * sines(*weight.T.shape).T)
-    before = logits_of(model)
+    before = logits_of(model, case)
     for module in model.modules():
         if isinstance(module, torch.nn.BatchNorm2d):
             module.train().register_forward_hook(remove_bessel_correction)
-    inputs, labels = batch_of(model.config)
+    _, labels = batch_of(model.config, case.get("length", 8))
     optimizer = torch.optim.AdamW(model.parameters(), lr=case["learningRate"], eps=1e-5)
     schedule = transformers.get_constant_schedule(optimizer)
     if case.get("recipe"):
@@ -78,18 +92,16 @@ def fine_tune(case):
         schedule = transformers.get_cosine_schedule_with_warmup(optimizer, 0, 3)
     losses = []
     for _ in range(3):
-        loss = torch.nn.functional.cross_entropy(model(**inputs).logits.flatten(0, -2), labels.flatten())
+        loss = torch.nn.functional.cross_entropy(forward(model, case).flatten(0, -2), labels.flatten())
         optimizer.zero_grad()
         loss.backward()
         optimizer.step()
         schedule.step()
         losses.append(loss.item())
-    return model, {"before": before, "losses": torch.tensor(losses), "after": logits_of(model)}
+    return model, {"before": before, "losses": torch.tensor(losses), "after": logits_of(model, case)}
 
 
-def compare(case, export, output):
-    case = json.loads(case)
-    _, reference = fine_tune(case)
+def load_export(case, export):
     if "targetModules" in case:
         config = transformers.AutoConfig.from_pretrained(f"{export}/base_config.json")
         model = peft.PeftModel.from_pretrained(load(case["model"], config=config)[0], export)
@@ -97,6 +109,25 @@ def compare(case, export, output):
     else:
         model, problems = load(export)
         assert not any(problems.values()), problems
+    return model
+
+
+def compare_all(cases, folder):
+    for at, case in enumerate(json.loads(cases)):
+        base, merged = load(case["model"])[0], load_export({}, f"{folder}/{at}-merged")
+        assert type(merged) is type(base)
+        for name, weight in base.state_dict().items():
+            if re.search("visual|vision_tower|multi_modal_projector", name):
+                assert torch.equal(weight, merged.state_dict()[name]), name
+        exports = {"exported": load_export(case, f"{folder}/{at}"), "merged": merged}
+        logits = {name: logits_of(model, case) for name, model in exports.items()}
+        save_file(fine_tune(case)[1] | logits, f"{folder}/{at}.safetensors")
+
+
+def compare(case, export, output):
+    case = json.loads(case)
+    _, reference = fine_tune(case)
+    model = load_export(case, export)
     if model.config.model_type in ("vit", "resnet"):
         if "targetModules" not in case:
             transformers.AutoImageProcessor.from_pretrained(export)
@@ -136,6 +167,27 @@ def tiny_models():
     yield "mistral", t.MistralForCausalLM(t.MistralConfig(**decoder)).half()
     yield "gemma3", t.Gemma3ForCausalLM(t.Gemma3TextConfig(**decoder, **gemma, **linear))
 
+    text |= sizes | {"num_key_value_heads": 1, "pad_token_id": 0}
+    partial = {"rope_theta": 20.0, "partial_rotary_factor": 0.5}
+    delta = {"linear_key_head_dim": 4, "linear_value_head_dim": 3, "linear_num_key_heads": 2, "linear_num_value_heads": 4}
+    qwen = text | delta | {"head_dim": 8, "full_attention_interval": 2, "max_position_embeddings": 512}
+    qwen["rope_parameters"] = partial | {"mrope_section": [1, 1, 0], "mrope_interleaved": True}
+    vision = {"hidden_size": 8, "intermediate_size": 4, "num_hidden_layers": 1, "num_attention_heads": 2, "patch_size": 2}
+    qwen_vision = vision | {"out_hidden_size": 8, "num_position_embeddings": 4, "spatial_merge_size": 1}
+    yield "qwen3_5", t.Qwen3_5ForConditionalGeneration(t.Qwen3_5Config(text_config=qwen, vision_config=qwen_vision))
+    yield "qwen3_5_text", t.Qwen3_5ForCausalLM(t.Qwen3_5TextConfig(**qwen, tie_word_embeddings=True))
+    vision["image_size"] = 4
+    config = t.Gemma3Config(text_config=decoder | gemma | linear, vision_config=vision, mm_tokens_per_image=4)
+    yield "gemma3-vision", t.Gemma3ForConditionalGeneration(config)
+    growing = {"original_max_position_embeddings": 4, "llama_4_scaling_beta": 0.5, "mscale": 2.0, "mscale_all_dim": 1.0}
+    ministral = text | {"model_type": "ministral3", "head_dim": 8, "rope_parameters": yarn | growing | {"factor": 8.0}}
+    config = t.Mistral3Config(text_config=ministral, vision_config=vision, tie_word_embeddings=False)
+    yield "mistral3", t.Mistral3ForConditionalGeneration(config)
+    longrope = partial | {"rope_type": "longrope", "short_factor": [1.5], "long_factor": [4.0]}
+    phi = {"rope_parameters": longrope, "original_max_position_embeddings": 8, "sliding_window": 4}
+    yield "phi3", t.Phi3ForCausalLM(t.Phi3Config(**text, **phi))
+    yield "smollm3", t.SmolLM3ForCausalLM(t.SmolLM3Config(**text, no_rope_layer_interval=2))
+
 
 def fixtures():
     root = Path(__file__).parent / "fixtures"
@@ -146,6 +198,10 @@ def fixtures():
         for weight in model.state_dict().values():
             if weight.is_floating_point():
                 weight += 0.8 * (torch.rand_like(weight) - 0.5)
+        # The state of the delta rule must outlast a chunk in some heads.
+        for key, weight in model.state_dict().items():
+            if key.endswith("A_log"):
+                weight.copy_(torch.linspace(-6, 1, len(weight)))
         model.save_pretrained(root / name, max_shard_size="3KB" if name == "llama3" else "1GB")
         (root / name / "generation_config.json").unlink(missing_ok=True)
     transformers.ViTImageProcessor(size={"height": 16, "width": 16}).save_pretrained(root / "vit")
@@ -155,12 +211,14 @@ def fixtures():
     tokenizer.decoder = tokenizers.decoders.Fuse()
     tokenizer.save(str(root / "llama3/tokenizer.json"), pretty=False)
 
-    def complete(prompt):
+    def complete(prompt, model="llama3"):
         ids = torch.tensor([tokenizer.encode(prompt).ids])
-        generated = load(root / "llama3")[0].generate(ids, do_sample=False, max_new_tokens=6)[0, ids.shape[1] :]
+        generated = load(root / model)[0].generate(ids, do_sample=False, max_new_tokens=6)[0, ids.shape[1] :]
         return {"prompt": prompt, "completion": tokenizer.decode([token for token in generated.tolist() if token != 0])}
 
     (root / "completions.json").write_text(json.dumps([complete("hello"), complete("a cat is")]) + "\n")
+    decoders = ["qwen3_5", "gemma3-vision", "mistral3", "phi3", "smollm3"]
+    (root / "completions-by-model.json").write_text(json.dumps({name: complete("hi", name) for name in decoders}) + "\n")
     for name, case in json.loads((root.parent / "cases.json").read_text()).items():
         model, reference = fine_tune(case | {"model": root / case["model"]})
         model.save_pretrained(root / "trained", **({"save_embedding_layers": False} if "targetModules" in case else {}))
@@ -171,4 +229,4 @@ def fixtures():
 
 
 if __name__ == "__main__":
-    {"fixtures": fixtures, "compare": compare}[sys.argv[1]](*sys.argv[2:])
+    {"fixtures": fixtures, "compare": compare, "compare_all": compare_all}[sys.argv[1]](*sys.argv[2:])

@@ -40,7 +40,8 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
     return reshaped(multiply(device, kernel, flat, attrs), [rows, columns]);
   }
   const out = device.allocate([...outer, rows, columns]);
-  for (let i = 0; i < count; i++) {
+  // Each product allocates the same, so a dry run needs only one.
+  for (let i = 0; i < (device.computes ? count : Math.min(count, 1)); i++) {
     const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
       device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>
         multiply(device, kernel, { ...inputs, a: left, b: right }, attrs),

@@ -37,6 +37,16 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
   qkNorm?: { epsilon?: number; zeroCentered?: boolean } | undefined;
   /** Rotary embeddings of queries and keys, for example `{ theta: 10000 }`. Default: none. */
   rotary?: Rotary;
+  /**
+   * Multiplies the query at position p by 1 + `beta` · log(1 + ⌊p / `period`⌋), as in Llama 4 and Ministral 3. Default:
+   * none.
+   */
+  temperature?: { beta: number; period: number } | undefined;
+  /**
+   * Whether each query head is followed by `headDim` gates, whose sigmoids multiply that head's output, as in Qwen3.5.
+   * Default: false.
+   */
+  outputGate?: boolean;
   /** Whether the projections have biases. Default: true. */
   useBias?: boolean;
   /** For the output projection. Default: `useBias`. */
@@ -70,7 +80,8 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     this.checkHeadDim(headDim, x[2]);
     this.headDim = headDim;
     this.isCrossAttention = context !== undefined;
-    const [queryUnits, keyUnits] = [numHeads * headDim, numKeyValueHeads * headDim];
+    const [outputUnits, keyUnits] = [numHeads * headDim, numKeyValueHeads * headDim];
+    const queryUnits = this.options.outputGate ? 2 * outputUnits : outputUnits;
     if (context === undefined) {
       const qkv = this.projection('qkv', x[2], queryUnits + 2 * keyUnits);
       this.projectInputs = (input, _context, training) =>
@@ -79,7 +90,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       const [q, kv] = [this.projection('q', x[2], queryUnits), this.projection('kv', context[2], 2 * keyUnits)];
       this.projectInputs = (input, source) => [q(input), ...tf.split(kv(source), 2, 1)];
     }
-    this.projectOutput = this.projection('output', queryUnits, x[2], outputInitializer);
+    this.projectOutput = this.projection('output', outputUnits, x[2], outputInitializer);
     this.buildNorms();
     const keys = [(context ?? x)[2], keyUnits] as const;
     this.buildAdapters({
@@ -87,7 +98,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       k: keys,
       v: keys,
       qkv: [x[2], queryUnits + 2 * keyUnits],
-      output: [queryUnits, x[2]],
+      output: [outputUnits, x[2]],
     });
     this.built = true;
   }
@@ -113,8 +124,12 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
     const kerasMask = kerasMaskOf(context);
     if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);
-    const y = dotProductAttention({
-      q: positioned('q', heads(this.adapt('q', x, q, training), x)),
+    const projected = this.adapt('q', x, q, training);
+    const [queries, gates] = this.options.outputGate
+      ? (tf.split(tf.reshape(projected, [-1, 2 * this.headDim]), 2, 1) as [tf.Tensor, tf.Tensor])
+      : [projected];
+    const attended = dotProductAttention({
+      q: this.withTemperature(positioned('q', heads(queries, x)), positions),
       k: positioned('k', heads(this.adapt('k', context, k, training), context)),
       v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
@@ -125,7 +140,20 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       dropout: training ? dropout : 0,
       layerName: this.name,
     });
+    const y = gates ? tf.mul(attended, tf.sigmoid(heads(gates, x))) : attended;
     return tf.reshape(this.adapt('output', y, this.projectOutput(y), training), x.shape);
+  }
+
+  private withTemperature(q: tf.Tensor4D, positions: tf.Tensor | undefined): tf.Tensor4D {
+    const [{ beta = 0, period = Infinity } = {}, length] = [this.options.temperature, q.shape[1]];
+    if (length <= period) return q;
+    const factors = tf.tensor1d(
+      new Float32Array(length).map((_, at) => 1 + beta * Math.log1p(Math.floor(at / period))),
+    );
+    return tf.mul(
+      q,
+      tf.reshape(positions ? tf.gather(factors, tf.reshape(positions, [-1])) : factors, [-1, length, 1, 1]),
+    );
   }
 
   private buildNorms(): void {
@@ -194,7 +222,9 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       throw new TypeError(`${this.name}: numHeads ${numHeads} does not divide ${features} features; set headDim`);
     if (rotary && headDim % 2 !== 0)
       throw new TypeError(`${this.name}: rotary embeddings need an even headDim, not ${headDim}`);
-    if (rotary && 'frequencies' in rotary && rotary.frequencies.length !== headDim / 2)
-      throw new TypeError(`${this.name}: rotary needs ${headDim / 2} frequencies, not ${rotary.frequencies.length}`);
+    if (rotary && 'frequencies' in rotary && rotary.frequencies.length > headDim / 2)
+      throw new TypeError(
+        `${this.name}: rotary takes at most ${headDim / 2} frequencies, not ${rotary.frequencies.length}`,
+      );
   }
 }

@@ -1,21 +1,25 @@
 // Entry point of `hayate/layers`. This folder imports only TensorFlow.js, so that browser bundles can include it.
 import { serialization } from '@tensorflow/tfjs-core';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
+import { GatedDeltaRule } from './gated-delta-rule.ts';
 import { trackKerasMasks } from './keras-masks.ts';
 import { LoraDense, LoraEmbedding } from './lora.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
+import { SwiGlu } from './swi-glu.ts';
 import { TiedOutputHead } from './tied-output-head.ts';
 
 export const layerClasses = {
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
+  gatedDeltaRule: GatedDeltaRule,
   loraDense: LoraDense,
   loraEmbedding: LoraEmbedding,
   multiHeadAttention: MultiHeadAttention,
   positionEmbedding: PositionEmbedding,
   rmsNormalization: RmsNormalization,
+  swiGlu: SwiGlu,
   tiedOutputHead: TiedOutputHead,
 };
 

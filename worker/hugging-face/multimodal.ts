@@ -1,0 +1,63 @@
+import { isRecord } from '../program/options.ts';
+
+type Json = Readonly<Record<string, unknown>>;
+
+/** A model for images and text, of which only the text model is built. */
+export interface Multimodal {
+  className: string;
+  /** The default `model_type` of `text_config`. */
+  textType: string;
+  /** The default of `tie_word_embeddings`. */
+  isTied: boolean;
+  /** Converts the name of a parameter of the text model to its key in model.safetensors. */
+  savedKey: (name: string) => string;
+}
+
+/** The module that holds the embedding and the layers of the text model. */
+export const textBackbone = 'model.language_model';
+
+/** transformers 4.52 renamed the modules of these models, but still reads and writes the old keys. */
+const llavaKey = (name: string) =>
+  name.replace(/^model\.language_model\./, 'language_model.model.').replace(/^lm_head\./, 'language_model.lm_head.');
+
+/** By `model_type`. */
+export const multimodalModels = new Map<unknown, Multimodal>(
+  Object.entries({
+    gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },
+    mistral3: { className: 'Mistral3ForConditionalGeneration', textType: 'mistral', isTied: true, savedKey: llavaKey },
+    qwen3_5: {
+      className: 'Qwen3_5ForConditionalGeneration',
+      textType: 'qwen3_5_text',
+      isTied: false,
+      savedKey: String,
+    },
+  }),
+);
+
+export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head)\./.test(key);
+
+const textOf = ({ text_config: text }: Json): Json => (isRecord(text) ? text : {});
+
+/** The config.json that the text model would have on its own. Other models' are unchanged. */
+export function textConfig(json: Json): Json {
+  const multimodal = multimodalModels.get(json['model_type']);
+  if (multimodal === undefined) return json;
+  const text = textOf(json);
+  return {
+    model_type: multimodal.textType,
+    ...text,
+    architectures: json['architectures'] ?? null,
+    eos_token_id: json['eos_token_id'] ?? text['eos_token_id'],
+    tie_word_embeddings: json['tie_word_embeddings'] ?? text['tie_word_embeddings'] ?? multimodal.isTied,
+  };
+}
+
+/** Settings of a multimodal model are replaced in `text_config`, and also outside of it if they are read there. */
+export function withOverrides(json: Json, overrides: Json = {}): Json {
+  if (!multimodalModels.has({ ...json, ...overrides }['model_type'])) return { ...json, ...overrides };
+  const entries = Object.entries(overrides).filter(([key]) => key !== 'text_config');
+  const outer = entries.filter(([key]) => key in json || /^(architectures|tie_word_embeddings)$/.test(key));
+  const inner = entries.filter(([key]) => !/^(architectures|model_type|vision_config)$/.test(key));
+  const text = { ...textOf(json), ...Object.fromEntries(inner), ...textOf(overrides) };
+  return { ...json, ...Object.fromEntries(outer), text_config: text };
+}
