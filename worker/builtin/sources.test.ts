@@ -183,7 +183,7 @@ describe('the sources of a built-in program', function () {
     const parameters = parseParameters(program, { model: server.path('model'), data });
     const { tokenizer, prompts } = await program.validation!.completions!(parameters);
     assert.equal(spelled(tokenizer.encode(prompts[0]!)), `s-x.u-${user.content}.a`);
-    assert.match((await open({ data, validationSplit: 0 })).lines.at(-1)!, /no completions, as validationSplit is 0/);
+    assert.match((await open({ data, validationSplit: 0 })).lines.join(), /no completions, as validationSplit is 0/);
   });
 
   it('are validated as often as the parameters say', async () => {

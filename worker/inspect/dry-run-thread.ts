@@ -6,8 +6,8 @@ import { DryRunError } from './prediction.ts';
 export type DryRunResult = ({ ok: true } & DryRunReport) | { ok: false; problem: string };
 
 /**
- * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the console,
- * messages arrive while this thread is busy.
+ * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the
+ * console, messages arrive while this thread is busy.
  */
 export type DryRunMessage = { running: string | undefined } | { activity: string } | { result: DryRunResult };
 

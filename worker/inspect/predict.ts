@@ -163,7 +163,7 @@ async function predictOn(
       ...buildOptionsOf(spec, { worldSize: ranks, ranksPerPod: workers.processesPerWorker }),
       // An estimate must not reject a job that the workers could run.
       budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
-      onEstimate: () => onActivity(`planning the step, ${++plans} plans estimated`),
+      onEstimate: () => onActivity(`planning the step, ${++plans} plan${plans === 1 ? '' : 's'} estimated`),
       compilation: compileOptions(job.name, env, onActivity),
     };
     let files: InputCheck = { skipped: [] };
@@ -247,7 +247,7 @@ function instrument(program: TrainingProgram, onRunning: OnRunning): TrainingPro
   return Object.fromEntries(parts) as TrainingProgram;
 }
 
-/** Opens a program's data and reads its first batch. Returns undefined if it is unavailable locally, but not invalid. */
+/** Reads the first batch of a program's data. Undefined if it is unavailable locally. Throws if it is invalid. */
 async function dataOf(
   program: TrainingProgram,
   context: Omit<DataContext<unknown>, 'tf'>,

@@ -26,8 +26,8 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
 }
 
 /**
- * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does so
- * on the main thread, while the compute thread plans and compiles.
+ * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does
+ * so on the main thread, while the compute thread plans and compiles.
  */
 export class PretrainedFiles {
   readonly #context: Context;
@@ -41,7 +41,7 @@ export class PretrainedFiles {
     this.#onProgress = onProgress;
   }
 
-  /** Downloads them unless the job has a checkpoint, which makes them unnecessary. Throws WorkerError or StorageError. */
+  /** Downloads them unless the job has a checkpoint to resume from. Throws WorkerError or StorageError. */
   async prefetch(weights: PretrainedWeights): Promise<void> {
     const { rank, job, checkpoint } = this.#context.config;
     this.#weights = weights;
