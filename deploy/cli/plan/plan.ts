@@ -3,7 +3,7 @@ import { CommandError } from '../command-error.ts';
 import { dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
-import { predictionEvent, predictionLines } from './report.ts';
+import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
 /**
  * Prints the predicted memory and step time of each job.
@@ -34,7 +34,10 @@ export async function plan(
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);
     const { prediction } = result;
-    const lines = command.json ? [JSON.stringify(predictionEvent(prediction))] : [...predictionLines(prediction), ''];
+    const keep = checkpointsInPod(job.object.spec.checkpoint);
+    const lines = command.json
+      ? [JSON.stringify(predictionEvent(prediction, keep))]
+      : [...predictionLines(prediction, keep), ''];
     terminal.write(lines.map((line) => `${line}\n`).join(''));
   }
   return 0;

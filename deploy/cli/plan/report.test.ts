@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Prediction } from '@hayate/worker/inspect/prediction.ts';
-import { predictionEvent, predictionLines } from './report.ts';
+import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
 const mib = 2 ** 20;
 const onCpu: Prediction = {
@@ -65,6 +65,7 @@ describe('predictionLines', () => {
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
       '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
+      '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded data',
     ]);
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
@@ -94,6 +95,15 @@ describe('predictionLines', () => {
     );
   });
 
+  it('suggests ephemeral storage for the checkpoints unless they are on a volume or in S3', () => {
+    const request = (checkpoint: object) => {
+      const keep = checkpointsInPod({ everySteps: 100, keep: 2, directory: 'checkpoints', ...checkpoint });
+      return /request (\S+) of ephemeral/.exec(predictionLines({ ...onGpu, parameters: 2 ** 33 }, keep).join())?.[1];
+    };
+    // The weights take 32 GiB, and a checkpoint 96 GiB.
+    assert.deepEqual([{}, { volumeClaimName: 'a' }, { directory: 's3://a/b' }].map(request), ['385Gi', '33Gi', '33Gi']);
+  });
+
   it('omits the comparison if stock TensorFlow.js cannot train the program', () => {
     assert.doesNotMatch(text({ ...onCpu, stockPeakBytes: 0 }), /stock/);
   });
@@ -120,6 +130,7 @@ describe('predictionEvent', () => {
       peakAt: 'Conv2D → [64, 8] (layer 1, forward)',
       choices: [],
       optimizerCosts: [],
+      ephemeralStorageBytes: 1024 * mib + 4000,
       memory: {
         predictedPeakBytes: 100 * mib,
         baseBytes: 10 * mib,

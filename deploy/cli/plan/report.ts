@@ -1,10 +1,12 @@
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { formatBytes, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
 
-/** Formats a prediction as text. */
-export function predictionLines(prediction: Prediction): string[] {
+/** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
+export function predictionLines(prediction: Prediction, keep = 0): string[] {
   const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration, gpu } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
@@ -41,6 +43,10 @@ export function predictionLines(prediction: Prediction): string[] {
     row(
       'host',
       `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
+    ),
+    row(
+      'disk',
+      `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded data`,
     ),
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
@@ -81,6 +87,24 @@ function podRequestBytes({ hostBytes, ranks, workers }: Prediction): number {
   return (hostBytes * ranks) / workers;
 }
 
+/** How many checkpoints rank 0 keeps on the disk of its node. */
+export function checkpointsInPod({ volumeClaimName, directory, keep }: TrainingJobSpec['checkpoint']): number {
+  return volumeClaimName === undefined && !isS3Url(directory) ? keep : 0;
+}
+
+/** Allowance for logs and the compilation cache. */
+const scratchBytes = 2 ** 30;
+
+/**
+ * An upper estimate of what rank 0 writes to its node: a download of the weights in float32 and, without a volume, the
+ * checkpoints with Adam's two moments, one more that is being written, and the last and the best model.
+ */
+function diskBytes({ parameters, frozenParameters }: Prediction, keep: number): number {
+  const modelBytes = 4 * (parameters + frozenParameters);
+  const storedBytes = (keep + 1) * 12 * parameters + 4 * frozenParameters + 2 * modelBytes;
+  return scratchBytes + modelBytes + (keep > 0 ? storedBytes : 0);
+}
+
 function deviceText({ settings, engine, gpu }: Prediction): string {
   const where = gpu ? `${gpu.name} with ${formatBytes(gpu.memoryBytes)}` : settings.device.toUpperCase();
   const matmuls = {
@@ -115,7 +139,7 @@ function row(name: string, text: string): string {
 }
 
 /** Formats a prediction for --json. */
-export function predictionEvent(prediction: Prediction): object {
+export function predictionEvent(prediction: Prediction, keep = 0): object {
   const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, hostBytes: _, ...rest } = others;
   return {
@@ -133,6 +157,7 @@ export function predictionEvent(prediction: Prediction): object {
       stockPeakBytes,
       podRequestBytes: podRequestBytes(prediction),
     },
+    ephemeralStorageBytes: diskBytes(prediction, keep),
     ...(scaling && { worlds: scalingEvents(scaling) }),
   };
 }
