@@ -64,10 +64,11 @@ export interface ClientOptions {
 const defaultTimeoutMs = 30_000;
 const credentialsTtlMs = 30_000;
 const maxIdempotentAttempts = 3;
+const applyPatch = 'application/apply-patch+yaml';
 
 /**
- * JSON client for the Kubernetes API with a single connection pool. Every failure is an {@link ApiError}. Only GET and
- * DELETE are retried.
+ * JSON client for the Kubernetes API with a single connection pool. Every failure is an {@link ApiError}. Only GET,
+ * DELETE and server-side apply are retried.
  */
 export class KubeClient {
   readonly #config: KubeConfig;
@@ -157,8 +158,8 @@ export class KubeClient {
   async apply<T extends KubeObject>(resource: Resource, object: T, manager: string, dryRun = false): Promise<T> {
     const { namespace, name } = object.metadata;
     const query = { fieldManager: manager, force: 'true', dryRun: dryRun ? 'All' : undefined };
-    const contentType = 'application/apply-patch+yaml';
-    return (await this.#json('PATCH', pathOf(resource, namespace, name), { query, body: object, contentType })) as T;
+    const content = { query, body: object, contentType: applyPatch };
+    return (await this.#json('PATCH', pathOf(resource, namespace, name), content)) as T;
   }
 
   /** The last lines of a container's log. */
@@ -170,7 +171,10 @@ export class KubeClient {
     return response.body.text();
   }
 
-  /** Yields the lines of a container's log until it exits, each after its timestamp and a space. */
+  /**
+   * Yields the lines of a container's log until it exits, each after its timestamp and a space. Throws if the stream is
+   * idle for 30 s, since a dead connection looks like a quiet container.
+   */
   async *followLog(
     namespace: string,
     name: string,
@@ -179,7 +183,7 @@ export class KubeClient {
   ): AsyncGenerator<string> {
     const path = pathOf(podResource, namespace, name, 'log');
     const query = { ...options, follow: 'true', timestamps: 'true' };
-    const { body } = await this.#send('GET', path, { query, signal, bodyTimeoutMs: 0 });
+    const { body } = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
     let rest = '';
     for await (const chunk of body.setEncoding('utf8') as AsyncIterable<string>) {
       const lines = (rest + chunk).split('\n');
@@ -237,7 +241,8 @@ export class KubeClient {
     path: string,
     content: { query?: Query; body?: object; contentType?: string; signal?: AbortSignal | undefined } = {},
   ): Promise<unknown> {
-    const tries = method === 'GET' || method === 'DELETE' ? maxIdempotentAttempts : 1;
+    const isIdempotent = method === 'GET' || method === 'DELETE' || content.contentType === applyPatch;
+    const tries = isIdempotent ? maxIdempotentAttempts : 1;
     const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
     for (let attempt = 1; ; attempt++) {
       // Wait before the leadership check, since the lease may expire in the meantime.

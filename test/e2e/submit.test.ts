@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, copyFileSync, cpSync, readFileSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
@@ -21,23 +22,26 @@ describe('hayate submit @e2e', function () {
   });
   after(() => cluster.remove());
 
-  /** Submits a job whose program is next to its manifest. Sends SIGINT when the output matches `until`. */
-  function submit(name: string, steps: number, batchMs: number, until?: RegExp) {
+  /** Gets the output so far, whenever it grows. */
+  type Watch = (text: string, child: ChildProcess) => void;
+
+  /** Submits a job whose program is next to its manifest. */
+  function submit(name: string, steps: number, batchMs: number, watch?: Watch, kubeconfig?: string) {
     const training = { program: { module: './small.ts' }, parameters: { batchMs }, globalBatchSize: 8, steps };
-    return submitSpec(name, { workers: { replicas: 2 }, training }, until);
+    return submitSpec(name, { workers: { replicas: 2 }, training }, watch, kubeconfig);
   }
 
-  async function submitSpec(name: string, spec: object, until?: RegExp) {
+  async function submitSpec(name: string, spec: object, watch?: Watch, kubeconfig = cluster.kubeconfigPath) {
     const manifest = path.join(cluster.directory, `${name}.yaml`);
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec };
     writeFileSync(manifest, JSON.stringify(job));
-    const env = { ...process.env, KUBECONFIG: cluster.kubeconfigPath };
+    const env = { ...process.env, KUBECONFIG: kubeconfig };
     const child = spawn(process.execPath, [hayate, 'submit', manifest], { env, stdio: ['ignore', 'pipe', 'pipe'] });
     let text = '';
     for (const stream of [child.stdout, child.stderr]) {
       stream.on('data', (chunk: Buffer) => {
         text += chunk.toString();
-        if (until?.test(text)) child.kill('SIGINT');
+        watch?.(text, child);
       });
     }
     const [status] = (await once(child, 'close')) as [number | null];
@@ -84,8 +88,38 @@ describe('hayate submit @e2e', function () {
     assert.deepEqual(JSON.parse(readFileSync(exported, 'utf8')).architectures, ['SmolLM3ForCausalLM']);
   });
 
+  it('survives broken connections while it submits and while it follows the job', async () => {
+    const config = readFileSync(cluster.kubeconfigPath, 'utf8');
+    const [address = '', port] = /127\.0\.0\.1:(\d+)/.exec(config) ?? [];
+    const sockets: Socket[] = [];
+    let state: 'up' | 'down' | 'restored' = 'up';
+    await using proxy = createServer((socket) => {
+      // The first connection carries the first request to apply the job.
+      if (sockets.push(socket.on('error', () => {})) === 1 || state === 'down') return void socket.resetAndDestroy();
+      const onward = connect(Number(port), '127.0.0.1').on('error', () => socket.destroy());
+      socket
+        .on('close', () => onward.destroy())
+        .pipe(onward)
+        .pipe(socket);
+    }).listen(0, '127.0.0.1');
+    await once(proxy, 'listening');
+    const kubeconfig = path.join(cluster.directory, 'proxied.kubeconfig');
+    writeFileSync(kubeconfig, config.replace(address, `127.0.0.1:${(proxy.address() as AddressInfo).port}`));
+    const watch = (shown: string) => {
+      if (shown.includes('lost the connection')) state = 'restored';
+      if (state !== 'up' || !shown.includes('the program was loaded')) return;
+      state = 'down';
+      for (const socket of sockets) socket.destroy();
+    };
+    const { status, text } = await submit('cut', 20, 50, watch, kubeconfig);
+    assert.equal(status, 0, text);
+    assert.match(text, /lost the connection[^]*reconnected[^]*identical on all 2 ranks/);
+  });
+
   it('leaves the job running on Ctrl-C, and prints how to watch and delete it', async () => {
-    const { status, text } = await submit('long', 10_000, 20, /training on 2 workers/);
+    const { status, text } = await submit('long', 10_000, 20, (shown, child) => {
+      if (shown.includes('training on 2 workers')) child.kill('SIGINT');
+    });
     assert.equal(status, 130, text);
     assert.match(
       text,

@@ -35,7 +35,11 @@ export interface FollowOptions {
   isUnrecoverable(state: JobState): boolean;
   terminal: { random(): number };
   /** Receives each event, and a tick a few times per second. */
-  output: { event(event: JobEvent, state: JobState): void; tick(states: readonly JobState[]): void };
+  output: {
+    event(event: JobEvent, state: JobState): void;
+    tick(states: readonly JobState[]): void;
+    notice(line: string): void;
+  };
   /** Called once for each job, when it has succeeded, failed, been deleted or cannot run on this machine. */
   onEnd(followed: FollowedJob): void;
 }
@@ -104,18 +108,26 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
 const rankZeroPod = ({ metadata, status }: TrainingJob) => `${metadata.name}-w0-a${podAttemptOf(status ?? {}, 0)}`;
 
 function watchJobs(
-  { client, terminal }: FollowOptions,
+  { client, terminal, output }: FollowOptions,
   namespace: string,
   onChange: (change: Change<TrainingJob>) => void,
 ): Reflector<TrainingJob> {
+  let failures = 0;
   const reflector = new Reflector<TrainingJob>({
     client,
     resource,
     namespace,
     clock: systemClock,
     random: () => terminal.random(),
-    // The reflector retries by itself.
-    onError: () => {},
+    // The reflector retries by itself. A single failure is normal.
+    onError: (error) => {
+      if (++failures === 2)
+        output.notice(`lost the connection to the cluster, retrying; jobs are unaffected (${String(error)})`);
+    },
+    onResponse: () => {
+      if (failures >= 2) output.notice('reconnected to the cluster');
+      failures = 0;
+    },
   });
   reflector.onChange(onChange);
   reflector.start();

@@ -40,7 +40,7 @@ describe('final reports in pod logs', () => {
 });
 
 describe('the progress of a submitted job', () => {
-  it('falls back to the job status permanently after a pod proxy timeout', async () => {
+  it('falls back to the job status after a pod proxy timeout', async () => {
     let requests = 0;
     const proxyGet = (_namespace: string, _pod: string, _port: number, _path: string, signal?: AbortSignal) => {
       requests += 1;

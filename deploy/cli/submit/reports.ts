@@ -22,22 +22,23 @@ type LogReader = Pick<KubeClient, 'podLog'>;
 
 /**
  * Returns a function that fetches rank 0's latest report through the API server's pod proxy. If the request is denied
- * or times out (a network policy may block it), the function permanently falls back to the job status, which lags by a
+ * or times out (a network policy may block it), the function falls back for a minute to the job status, which lags by a
  * few seconds.
  */
 export function reportsThroughApi(
   client: Pick<KubeClient, 'proxyGet'>,
   timeoutMs = 5000,
 ): (job: TrainingJob, pod: string) => Promise<WorkerReport | undefined> {
-  let isProxyUnavailable = false;
+  let retryMs = 0;
   return async (job, pod) => {
-    if (isProxyUnavailable) return reportInStatus(job);
+    if (performance.now() < retryMs) return reportInStatus(job);
     const timeout = AbortSignal.timeout(timeoutMs);
     const { metrics } = portsOf(withJobDefaults(job.spec, job.status?.defaults));
     try {
       return workerReport.parse(await client.proxyGet(job.metadata.namespace, pod, metrics, '/status', timeout));
     } catch (error) {
-      isProxyUnavailable = timeout.aborted || (error instanceof ApiError && [401, 403, 405, 501].includes(error.code));
+      const isDenied = error instanceof ApiError && [401, 403, 405, 501].includes(error.code);
+      if (timeout.aborted || isDenied) retryMs = performance.now() + 60_000;
       return reportInStatus(job);
     }
   };
@@ -103,7 +104,11 @@ export async function readPodLogTail(
   pod: string,
   lines: number,
 ): Promise<string[]> {
-  const text = await client.podLog(job.metadata.namespace, pod, workerContainer(job), lines).catch(() => '');
+  const read = () => client.podLog(job.metadata.namespace, pod, workerContainer(job), lines);
+  // The first request may have used a connection that broke while it was idle.
+  const text = await read()
+    .catch(read)
+    .catch(() => '');
   return text.split('\n').filter((line) => line !== '');
 }
 

@@ -114,7 +114,7 @@ async function follow(
     // Keep waiting: on a cluster, the problem may be fixed while the operator retries.
     isUnrecoverable: () => false,
     terminal,
-    output: { event: (event, state) => output.event(event, state), tick },
+    output: { event: (event, state) => output.event(event, state), tick, notice: (line) => output.notice(line) },
     onEnd: (followed) => results.push(finish(followed)),
   });
   return Promise.all(results);
