@@ -87,7 +87,9 @@ const cleanup = z
     pods: z
       .enum(['None', 'Running', 'All'])
       .default('Running')
-      .describe('Which pods are deleted when the job has finished.'),
+      .describe(
+        "Which pods are deleted when the job has finished. In a Kueue queue, None acts like Running, so that the job's GPUs are freed with its quota.",
+      ),
     ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Time after which a finished job is deleted.'),
   })
   .describe('Cleanup policy for finished jobs.');
@@ -188,8 +190,10 @@ export type ConditionType =
   | 'CheckpointsPersistent'
   | 'DataPrepared'
   | 'InitialWeightsMatched'
+  | 'Reconciling'
   | 'Running'
   | 'Restarting'
+  | 'Stalled'
   | 'Straggler'
   | 'Suspended'
   | 'Succeeded'

@@ -27,6 +27,7 @@ import { type ControllerParts, trainingJobController } from './trainingjob/contr
 import type { PlanSettings } from './trainingjob/decision.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
+import { lossOf } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 import { shortageIndex } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
@@ -198,14 +199,19 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     const factsOf = ({ metadata, spec, status }: Node) => [metadata.labels, spec, status];
     if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
     // The first list reports every node.
-    if (nodes.synced) wakeHolders(jobs, { add: requeue });
+    if (!nodes.synced) return;
+    if (lossOf(nodes.store, change?.object.metadata.name) === undefined) wakeHolders(jobs, { add: requeue });
+    else onChange();
   });
   return { apis, gangs, kueue, nodes };
 }
 
-/** Keeps only what decides whether a pod fits. A Node's list of images alone can take tens of kilobytes. */
+/** Keeps only what decides whether a node is up and a pod fits. Its list of images alone can take tens of kilobytes. */
 function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
-  return { metadata: { name, uid, resourceVersion, labels }, spec, status: { allocatable: status?.allocatable } };
+  const ready = status?.conditions?.find(({ type }) => type === 'Ready');
+  const conditions = ready && [{ type: ready.type, status: ready.status, message: ready.message }];
+  const facts = { allocatable: status?.allocatable, conditions };
+  return { metadata: { name, uid, resourceVersion, labels }, spec, status: facts };
 }
 
 function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts): Reconcile {

@@ -8,6 +8,8 @@ export const secretResource: Resource = { group: '', version: 'v1', plural: 'sec
 export const networkPolicyResource: Resource = { group: 'networking.k8s.io', version: 'v1', plural: 'networkpolicies' };
 export const eventResource: Resource = { group: '', version: 'v1', plural: 'events' };
 
+export const hostnameLabel = 'kubernetes.io/hostname';
+
 /** A finished container, as a kubelet reports it. */
 export interface Terminated {
   exitCode: number;
@@ -61,7 +63,10 @@ export interface Pod extends KubeObject {
 
 export interface Node extends KubeObject {
   spec?: Pick<Plain<V1NodeSpec>, 'taints' | 'unschedulable'> | undefined;
-  status?: { allocatable?: Record<string, string> | undefined };
+  status?: {
+    allocatable?: Record<string, string> | undefined;
+    conditions?: { type: string; status: string; message?: string | undefined }[] | undefined;
+  };
 }
 
 export interface Service extends KubeObject {

@@ -1,4 +1,4 @@
-import type { Pod } from './core.ts';
+import { hostnameLabel, type Pod } from './core.ts';
 import type { KubeObject, Resource } from './object.ts';
 import type { OptionalCache } from './optional-api.ts';
 
@@ -51,6 +51,14 @@ export interface WorkloadCondition {
   lastTransitionTime: string;
 }
 
+/** The values of the node labels `levels`, for all domains that have pods. */
+interface TopologyAssignment {
+  levels: string[];
+  slices: {
+    valuesPerLevel: { universal?: string; individual?: { prefix?: string; roots: string[]; suffix?: string } }[];
+  }[];
+}
+
 export interface Workload extends KubeObject {
   spec: {
     queueName: string;
@@ -64,9 +72,10 @@ export interface Workload extends KubeObject {
     conditions?: WorkloadCondition[];
     admission?: {
       clusterQueue: string;
-      podSetAssignments: { flavors?: Strings; topologyAssignment?: { levels: string[] } }[];
+      podSetAssignments: { flavors?: Strings; topologyAssignment?: TopologyAssignment }[];
     };
     admissionChecks?: { name: string; state: string; message: string; podSetUpdates?: PodSetUpdate[] }[];
+    unhealthyNodes?: { name: string }[];
     accumulatedPastExecutionTimeSeconds?: number;
   };
 }
@@ -88,4 +97,20 @@ export function hasQuota(workload: Workload): boolean {
 /** The node labels by which topology-aware scheduling pins each pod, if it is in use. */
 export function topologyLevels({ status }: Workload): string[] | undefined {
   return status?.admission?.podSetAssignments[0]?.topologyAssignment?.levels;
+}
+
+export function isOnHold(workload: Workload): boolean {
+  return workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
+}
+
+/** The nodes to which Kueue pins the pods. Undefined without a topology that goes down to single nodes. */
+export function assignedNodes({ status }: Workload): Set<string> | undefined {
+  const { levels, slices = [] } = status?.admission?.podSetAssignments[0]?.topologyAssignment ?? {};
+  if (levels?.at(-1) !== hostnameLabel) return undefined;
+  const names = slices.flatMap(({ valuesPerLevel }) => {
+    const { universal, individual } = valuesPerLevel.at(-1) ?? {};
+    const { prefix = '', roots = [], suffix = '' } = individual ?? {};
+    return universal ?? roots.map((root) => prefix + root + suffix);
+  });
+  return new Set(names);
 }

@@ -1,5 +1,14 @@
-/** Advice for known Kubernetes messages about pods that cannot start. */
+/** Advice for known Kubernetes messages about pods that cannot start or were evicted. */
 const known: readonly (readonly [RegExp, string])[] = [
+  [
+    /low on resource: (ephemeral-storage|inodes)/,
+    'set resources.requests.ephemeral-storage in workers.template to what the pod writes (see hayate plan), or put HF_HOME and the checkpoints on a volume',
+  ],
+  [/low on resource: memory/, 'raise resources.requests.memory in workers.template (see hayate plan)'],
+  [
+    /ephemeral (local )?storage (limit|usage)|Usage of EmptyDir/,
+    'raise that limit in workers.template (see hayate plan), or put HF_HOME and the checkpoints on a volume',
+  ],
   [/exceeded quota/, 'the job is waiting for quota: stop other workloads, or raise the quota'],
   [
     /failed quota: .* must specify/,

@@ -78,7 +78,19 @@ export function withConditions(
     else conditions[at] = condition;
   }
   const next = { ...status, conditions };
-  return { ...next, phase: phaseOf(next) };
+  const phase = phaseOf(next);
+  const others = conditions.filter(({ type }) => type !== 'Reconciling' && type !== 'Stalled');
+  return { ...next, conditions: [...others, ...kstatusOf(next, phase)], phase };
+}
+
+/** Helm and Flux take a resource for healthy unless it has one of these conditions. Source: kstatus in cli-utils. */
+function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
+  const validity = conditionOf(status, 'Accepted');
+  const stall =
+    phase === 'Failed' ? conditionOf(status, 'Failed') : validity?.status === 'False' ? validity : undefined;
+  const isSettled = phase === 'Running' || phase === 'Suspended' || phase === 'Succeeded';
+  const cause = stall ?? (isSettled ? undefined : conditionOf(status, 'Running'));
+  return cause === undefined ? [] : [{ ...cause, type: stall ? 'Stalled' : 'Reconciling', status: 'True' }];
 }
 
 /** Summarizes the conditions as a phase. */

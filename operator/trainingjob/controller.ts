@@ -31,7 +31,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const issuer = new CredentialsIssuer(api);
   const inTurn = takingTurns();
   return async (key, signal) => {
-    const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key));
+    const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key), reports.success(key));
     if (observed === undefined) {
       reports.forget(key);
       delays.forget(key);

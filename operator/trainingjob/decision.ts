@@ -9,6 +9,12 @@ import type { Job } from './desired/labels.ts';
 import type { GangIntegration } from './gang/scheduler.ts';
 import type { DeletePod } from './removal.ts';
 
+/** A JSON merge patch of an object. */
+export interface Patch {
+  metadata?: object;
+  [field: string]: unknown;
+}
+
 /** One API call. */
 export type Action =
   | { kind: 'createService'; service: Service }
@@ -20,7 +26,8 @@ export type Action =
   | { kind: 'patchPod'; name: string; patch: object }
   | DeletePod
   | { kind: 'createWorkload'; workload: Workload }
-  | { kind: 'patchWorkload'; name: string; patch: object; subresource?: 'status' }
+  /** `next` patches the resulting version at once, without waiting for it to reach the cache. */
+  | { kind: 'patchWorkload'; name: string; patch: object; subresource?: 'status'; next?: Patch | undefined }
   | { kind: 'deleteWorkload'; name: string; uid: string }
   | { kind: 'deleteJob'; name: string; uid: string };
 
@@ -53,6 +60,11 @@ export interface Plan {
   reportSource?: ReportSource;
   /** If set, `status` is written only after the request succeeds, with its result in `status.credentials`. */
   credentialsRequest?: CredentialsRequest;
+}
+
+/** Reconciles again after at most `afterMs`. */
+export function waking(plan: Plan, afterMs: number): Plan {
+  return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
 
 export interface PlanSettings {

@@ -5,7 +5,7 @@ import { ApiError, isAlreadyExists, isConflict, isNotFound } from '../kube/error
 import { kueueResources } from '../kube/kueue.ts';
 import { controllerOf, type KubeObject, type Resource } from '../kube/object.ts';
 import { slowStartBatches } from './batches.ts';
-import type { Action } from './decision.ts';
+import type { Action, Patch } from './decision.ts';
 
 export const jobResource: Resource = { group: resource.group, version: resource.version, plural: resource.plural };
 
@@ -78,12 +78,15 @@ async function createOnce(kind: Resource, object: KubeObject, api: Api): Promise
 async function patchIfCurrent(
   kind: Resource,
   namespace: string,
-  { name, patch, subresource }: { name: string; patch: object; subresource?: 'status' },
+  { name, patch, subresource, next }: { name: string; patch: object; subresource?: 'status'; next?: Patch | undefined },
   api: Api,
 ): Promise<void> {
-  await api.mergePatch(kind, namespace, name, patch, subresource).catch((error: unknown) => {
+  try {
+    const { resourceVersion } = (await api.mergePatch(kind, namespace, name, patch, subresource)).metadata;
+    if (next) await api.mergePatch(kind, namespace, name, { ...next, metadata: { ...next.metadata, resourceVersion } });
+  } catch (error) {
     if (!isNotFound(error) && !isConflict(error)) throw error;
-  });
+  }
 }
 
 async function create(kind: Resource, object: KubeObject, api: Api): Promise<void> {

@@ -17,6 +17,7 @@ import type { Cache } from '../kube/store.ts';
 import { Delays, type TimeLeft } from './delays.ts';
 import type { Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
+import { withNodeLoss } from './failure/lost-nodes.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
@@ -69,6 +70,8 @@ export interface Observed {
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   /** Set instead of `report` while the workers wait for a replacement. */
   lostPeer: (NonNullable<WorkerReport['lostPeer']> & { attempt: number }) | undefined;
+  /** The attempt that created the last pod of rank 0 that was seen to succeed, even if it is gone by now. */
+  succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
 }
@@ -93,6 +96,7 @@ export function observe(
   report: WorkerReport | undefined,
   nowMs: number,
   timeLeft: TimeLeft = new Delays({ nowMs: () => nowMs, monotonicMs: () => nowMs }).of(key),
+  success?: { uid: string; attempt: number },
 ): Observed | undefined {
   const stored = caches.jobs.get(key);
   if (stored === undefined || isManagedExternally(stored.spec)) return undefined;
@@ -107,10 +111,12 @@ export function observe(
   } = stored.metadata;
   const identity = { name, namespace, uid, generation };
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
+  const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
   // Sort by name so that plans are deterministic.
   const pods = caches.pods
     .indexed(key)
     .filter(isOwned)
+    .map((pod) => withNodeLoss(pod, nodes))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
@@ -132,13 +138,14 @@ export function observe(
     otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),
-    nodes: caches.nodes?.availability === 'served' ? caches.nodes.store : undefined,
+    nodes,
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,
     lostPeer: own?.lostPeer && { ...own.lostPeer, attempt: own.job.attempt },
     preparation: own && preparationIn(own),
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
+    succeededAttempt: success?.uid === uid ? success.attempt : undefined,
     nowMs,
     timeLeft,
   };

@@ -57,6 +57,53 @@ describe('the cause in the status', () => {
     assert.match(messageOf(cluster), /Evicted: ephemeral storage exceeds the limit$/);
   });
 
+  it('counts the evictions of a job that fills the disk unless it saves checkpoints, and says what to request', () => {
+    for (const [volumeClaimName, phase] of [
+      ['kept', 'Restarting'],
+      [undefined, 'Failed'],
+    ] as const) {
+      const spec = { workers: { replicas: 1 }, checkpoint: { volumeClaimName }, failurePolicy: { maxRestarts: 2 } };
+      const cluster = runningCluster(spec);
+      const message = 'The node was low on resource: ephemeral-storage. ';
+      const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet', message }];
+      for (let attempt = 1; attempt <= 4; attempt++) {
+        cluster.nowMs += 60_000;
+        cluster.run(`vgg-w0-a${attempt}`);
+        const checkpoint = { step: attempt, time: new Date(cluster.nowMs).toISOString() };
+        cluster.report = { job: { uid: 'job-1', attempt }, step: attempt, totalSteps: 9, engine: 'wasm', checkpoint };
+        cluster.reconcile();
+        cluster.nowMs += 60_000;
+        cluster.change(`vgg-w0-a${attempt}`, { phase: 'Failed', reason: 'Evicted', conditions });
+        cluster.reconcileOnce();
+        assert.match(messageOf(cluster), /set resources\.requests\.ephemeral-storage/);
+        completeRestart(cluster);
+      }
+      assert.deepEqual([cluster.status.phase, cluster.status.restarts?.counted], [phase, volumeClaimName ? 0 : 2]);
+    }
+  });
+
+  it('is a success if the workers finish while they are being stopped, even if their pods are gone', () => {
+    const stops = [
+      (cluster: SimulatedCluster) => cluster.edit({ suspend: true }),
+      (cluster: SimulatedCluster) => cluster.evict('vgg-w0-a1', 'PreemptionByScheduler'),
+    ];
+    for (const stop of stops) {
+      for (const isGone of [false, true]) {
+        const cluster = runningCluster();
+        cluster.terminate('vgg-w1-a1', 0);
+        stop(cluster);
+        cluster.reconcile();
+        cluster.terminate('vgg-w0-a1', 0);
+        if (isGone) {
+          cluster.success = { uid: 'job-1', attempt: 1 };
+          cluster.remove('vgg-w0-a1');
+        }
+        cluster.reconcile();
+        assert.partialDeepStrictEqual(cluster.status, { phase: 'Succeeded', attempt: 1, workers: { succeeded: 2 } });
+      }
+    }
+  });
+
   it('keeps any reason for which a pod waits', () => {
     const why = { reason: 'Novel', message: 'details' };
     for (const status of [

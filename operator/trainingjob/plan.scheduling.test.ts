@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { ApiError } from '../kube/errors.ts';
 import { afterRejection } from './rejection.ts';
 import { rescheduleDelayMs } from './startup.ts';
-import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { completeRestart, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const second = 1000;
 const noSpace = {
@@ -123,7 +123,7 @@ describe('planJob: scheduling and eviction', () => {
     assert.deepEqual([cluster.condition('Restarting'), cluster.status.restarts?.counted], ['True Evicted', 0]);
   });
 
-  it('waits indefinitely for space on the checkpoint volume', () => {
+  it('counts a lack of space on the checkpoint volume only if it recurs', () => {
     const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
     cluster.terminate('vgg-w0-a1', 19, {
       message: JSON.stringify({ class: 'noSpace', reason: 'DiskFull', rank: 0, message: 'no space' }),
@@ -132,6 +132,10 @@ describe('planJob: scheduling and eviction', () => {
     assert.equal(cluster.condition('Restarting'), 'True NoSpace');
     assert.match(messageOf(cluster, 'Restarting'), /DiskFull: no space$/);
     assert.deepEqual([cluster.status.restarts?.counted, cluster.status.restarts?.uncounted], [0, 1]);
+    completeRestart(cluster);
+    cluster.terminate('vgg-w0-a2', 19);
+    cluster.reconcile();
+    assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
   });
 
   it('does not count a restart if peers exit before the evicted worker', () => {

@@ -6,12 +6,20 @@ import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
 import type { Observed } from './observe.ts';
-import { cleanUp, prepareAttempt, rejectSpec, suspend, withDeadline } from './phases/between-attempts.ts';
+import {
+  cleanUp,
+  hasSucceededWhileStopping,
+  prepareAttempt,
+  rejectSpec,
+  suspend,
+  withDeadline,
+} from './phases/between-attempts.ts';
 import { planAttempt } from './phases/in-attempt.ts';
 import { withGang } from './placement/membership.ts';
 import { withYielding } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
 import { serviceAccountProblem } from './service-account.ts';
+import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { withGoodput, workerWarningEvents } from './status/status.ts';
 
 /**
@@ -36,13 +44,15 @@ export function planJob(observed: Observed, settings: PlanSettings): Plan {
     : (serviceAccountProblem(job, settings.serviceAccount) ??
       (settings.hasSharedVolume ? undefined : sharedStorageProblem(job)));
   if (problem !== undefined) return rejecting([problem]);
-  const plan = planPhase(observed, job, settings);
-  return settings.kueue ? withKueue(observed, job, plan, settings.kueue, settings.workerImage) : plan;
+  const current = isStopped ? observed : { ...observed, status: withLostNodesExcused(observed, job) };
+  const plan = planPhase(current, job, settings);
+  return settings.kueue ? withKueue(current, job, plan, settings.kueue, settings.workerImage) : plan;
 }
 
 function planPhase(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const { status } = observed;
   if (isFinished(status)) return cleanUp(observed, job);
+  if (isBetweenAttempts(status) && hasSucceededWhileStopping(observed)) return succeed(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
   if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
   let plan = planAttempt(observed, job, settings);

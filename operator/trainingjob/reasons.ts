@@ -35,6 +35,7 @@ export const conditionReasons = [
   'GangSchedulerUnavailable',
   'Yielded',
   'PartiallyScheduled',
+  'Unschedulable',
   'AvoidedNodesNeeded',
   // Worker failures
   'Configuration',

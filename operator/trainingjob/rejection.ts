@@ -3,7 +3,7 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { withAdvice } from './advice.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
-import type { Plan } from './decision.ts';
+import { type Plan, waking } from './decision.ts';
 import type { Observed } from './observe.ts';
 import { firstRankOf } from './restart.ts';
 import { endAttempt } from './status/end-attempt.ts';
@@ -26,7 +26,7 @@ const outageRetryMs = 10_000;
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
   const isOutage = rejection.code >= 500;
-  const plan = isOutage ? retrying(planned, outageRetryMs) : planned;
+  const plan = isOutage ? waking(planned, outageRetryMs) : planned;
   if (rejection.retryable && !isOutage) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job.spec.workers)].join('; ');
@@ -38,11 +38,11 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     events: [...plan.events, warning(reason, message)],
   };
   const pods = plan.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
-  if (isQuota) return retrying(waits, quotaRetryMs);
+  if (isQuota) return waking(waits, quotaRetryMs);
   if (isOutage || pods.length === 0 || status.attemptStartTime === undefined) return waits;
   const limitMs = job.spec.limits.startupSeconds * 1000;
   const leftMs = observed.timeLeft('refusal', limitMs, Date.parse(status.attemptStartTime));
-  if (leftMs > 0) return retrying(waits, leftMs);
+  if (leftMs > 0) return waking(waits, leftMs);
   const pod = pods.find(({ metadata }) => rejection.message.includes(`"${metadata.name}"`)) ?? pods[0];
   return endAttempt(observed, job, {
     class: 'podRejected',
@@ -52,10 +52,6 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     message,
     timeMs: nowMs,
   });
-}
-
-function retrying(plan: Plan, afterMs: number): Plan {
-  return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Observed } from './observe.ts';
 import { graceSeconds, indexOf } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
-type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
+export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
 
 /** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
 export interface DeletePod {
@@ -73,6 +73,7 @@ export function isAwaited({ timeLeft }: Observed, job: WithFailurePolicy, pod: P
 
 /** If a node stops reporting, the node lifecycle controller clears Ready, but not the readiness of the containers. */
 export function isOnLostNode({ status }: Pod): boolean {
+  if (status?.conditions?.some(({ reason }) => reason === 'NodeDeleted')) return true;
   const ready = status?.conditions?.find(({ type }) => type === 'Ready');
   if (ready?.status !== 'False' || (ready.reason ?? 'NodeNotReady') !== 'NodeNotReady') return false;
   return status?.containerStatuses?.every((container) => container.ready) === true;

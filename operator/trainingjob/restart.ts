@@ -8,7 +8,7 @@ import {
   type TerminationMessage,
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
-import type { Container, ContainerStatus, Pod, Terminated } from '../kube/core.ts';
+import { type Container, type ContainerStatus, hostnameLabel, type Pod, type Terminated } from '../kube/core.ts';
 import { withAdvice } from './advice.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
@@ -21,6 +21,7 @@ export type CauseClass =
   | 'deadlineExceeded'
   | 'exitCodeUnknown'
   | 'unresponsive'
+  | 'unschedulable'
   | 'startupTimeout';
 
 /** An unsuccessful worker termination. */
@@ -217,7 +218,7 @@ function disruptionOf({ status }: Pod) {
 
 /**
  * Reclassifies an externally stopped worker if its pod exceeded its deadline, or was evicted, preempted, or rejected by
- * the kubelet (OutOfcpu, OutOfmemory and so on). A worker that failed by itself keeps its class.
+ * the kubelet (OutOfcpu, NodeShutdown and so on). A worker that failed by itself keeps its class.
  */
 function withPodCause(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;
@@ -226,15 +227,17 @@ function withPodCause(pod: Pod, termination: Termination): Termination {
     return { ...termination, class: 'deadlineExceeded', reason: 'DeadlineExceeded', message };
   }
   const disruption = disruptionOf(pod);
-  const noCapacity = pod.status?.reason?.startsWith('OutOf') === true;
-  if (disruption === undefined && !noCapacity) {
+  const isRejected = /^(OutOf|NodeShutdown)/.test(pod.status?.reason ?? '');
+  if (disruption === undefined && !isRejected) {
     const { reason, message } = pod.status ?? {};
-    const explained = reason ? { ...termination, reason, message: message || termination.message } : termination;
+    const explained = reason
+      ? { ...termination, reason, message: withAdvice(message || termination.message) }
+      : termination;
     return isStoppedByDeletion(pod, termination) ? { ...explained, class: 'podDeleted' } : explained;
   }
   const reason = disruption?.reason ?? pod.status?.reason ?? 'Evicted';
   const message = disruption?.message ?? pod.status?.message ?? 'the pod was evicted from its node';
-  return { ...termination, class: 'evicted', reason, message };
+  return { ...termination, class: 'evicted', reason, message: withAdvice(message) };
 }
 
 /** False for a worker that was killed before its pod was deleted, for example by the OOM killer. */
@@ -283,7 +286,10 @@ export function stuckContainer({ spec, status }: Pod): { image: string; reason: 
 function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): string | undefined {
   const unscheduled = pod.status?.conditions?.find((c) => c.type === 'PodScheduled' && c.status === 'False');
   if (unscheduled?.reason === 'Unschedulable') {
-    return withAdvice(`Unschedulable: ${unscheduled.message ?? 'no node fits'}`);
+    const verdict = unscheduled.message ?? 'no node fits';
+    // The verdict also covers the other nodes, so advice on it would mislead.
+    const node = pod.spec.nodeSelector?.[hostnameLabel];
+    return node ? `Unschedulable: it is pinned to node ${node}: ${verdict}` : withAdvice(`Unschedulable: ${verdict}`);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
     return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);
@@ -317,6 +323,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   exitCodeUnknown: 1,
   startupTimeout: 1,
   unresponsive: 1,
+  unschedulable: 1,
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
@@ -356,6 +363,10 @@ const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
   'deadlineExceeded',
 ]);
 
+export function isStop(failure: Failure): boolean {
+  return gracefulCauses.has(failure.class);
+}
+
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
 const survivorGraceSeconds = 5;
 
@@ -364,7 +375,7 @@ const survivorGraceSeconds = 5;
  * period is shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
  */
 export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
-  if (last === undefined || gracefulCauses.has(last.class)) return undefined;
+  if (last === undefined || isStop(last)) return undefined;
   return Math.min(survivorGraceSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorGraceSeconds);
 }
 

@@ -97,10 +97,9 @@ describe('hayate submit @e2e', function () {
       // The first connection carries the first request to apply the job.
       if (sockets.push(socket.on('error', () => {})) === 1 || state === 'down') return void socket.resetAndDestroy();
       const onward = connect(Number(port), '127.0.0.1').on('error', () => socket.destroy());
-      socket
-        .on('close', () => onward.destroy())
-        .pipe(onward)
-        .pipe(socket);
+      // The server answers only requests for its own address.
+      socket.on('data', (data) => onward.write(data.toString().replace(/^host: .*$/im, `host: ${address}`)));
+      onward.pipe(socket.on('close', () => onward.destroy()));
     }).listen(0, '127.0.0.1');
     await once(proxy, 'listening');
     const kubeconfig = path.join(cluster.directory, 'proxied.kubeconfig');

@@ -737,7 +737,7 @@ versions:
                 properties:
                   pods:
                     type: string
-                    description: Which pods are deleted when the job has finished.
+                    description: Which pods are deleted when the job has finished. In a Kueue queue, None acts like Running, so that the job's GPUs are freed with its quota.
                     default: Running
                     enum:
                       - None

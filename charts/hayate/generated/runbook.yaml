@@ -43,9 +43,12 @@ HayateJobRestartingFrequently: |-
   **Mitigation.** This depends on the class of the failures:
 
   - `killed`, `outOfMemory`: raise the container's memory limit, or lower `memory.budget` or the batch size.
+    If the reason is `Crashed`, report the stack trace in the message as a bug; `c++filt` decodes its names.
   - `deviceFailed`, or always the same node: cordon the node and have it checked. Only this job avoids it.
   - `unknown`, `podFailed`: read the failure's `reason`, `container` and `logTail`.
-  - `evicted`, `podDeleted`: raise the job's priority, or wait until the drain is over.
+  - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
+    the message names.
+  - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
   - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
   - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,

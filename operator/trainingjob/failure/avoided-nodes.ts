@@ -22,9 +22,8 @@ const ambiguous: ReadonlySet<string> = new Set<CauseClass>([
 ]);
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
-  return (
-    kind === 'deviceFailed' || kind === 'engineMissing' || reason === 'UnexpectedAdmissionError' || reason === linkDown
-  );
+  const isOfDevice = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
+  return isOfDevice || reason === 'UnexpectedAdmissionError' || reason === linkDown;
 }
 
 function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {
@@ -70,14 +69,19 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const conditions = pods.flatMap((pod) => pod.status?.conditions ?? []);
   const isBusy = conditions.some(({ message = '' }) => /Insufficient|cannot allocate all claims/.test(message));
-  return isBusy ? recurringFaultMs(status, nowMs) : 0;
+  const [recurred] = recurredFaults(status, nowMs);
+  return isBusy && recurred ? Date.parse(recurred.time) + avoidForMs - nowMs : 0;
 }
 
-/** Time until no node has two recent device faults. */
-export function recurringFaultMs(status: TrainingJobStatus, nowMs: number): number {
+/** The recent device faults that were followed by another on the same node, newest first. */
+function recurredFaults(status: TrainingJobStatus, nowMs: number): Failure[] {
   const faults = recentFailures(status, nowMs).filter(isDeviceFault);
-  const recurred = faults.find((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));
-  return recurred === undefined ? 0 : Date.parse(recurred.time) + avoidForMs - nowMs;
+  return faults.filter((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));
+}
+
+/** The nodes that the job does not use even if it fits nowhere else. */
+export function nodesWithRecurringFaults(status: TrainingJobStatus, nowMs: number): string[] {
+  return [...new Set(recurredFaults(status, nowMs).flatMap(({ node }) => node ?? []))].sort();
 }
 
 /**

@@ -21,6 +21,7 @@ const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'podDeleted',
   'exitCodeUnknown',
   'noSpace',
+  'unschedulable',
 ]);
 
 /** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
@@ -33,6 +34,7 @@ const historyLength = 10;
 /**
  * Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first.
  * @param isNodeSuspect true if a non-retryable failure may not recur on another node
+ * @param savedMs time of the last checkpoint that outlives the pods
  */
 export function decideRestart(
   termination: Termination,
@@ -41,6 +43,7 @@ export function decideRestart(
   restarts: number,
   policy: TrainingJobSpec['failurePolicy'],
   isNodeSuspect = false,
+  savedMs = 0,
 ): RestartDecision {
   const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
   const reason = capitalised(termination.class);
@@ -61,7 +64,11 @@ export function decideRestart(
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
   }
-  const counted = action === undefined ? !uncountedCauses.has(termination.class) : action === 'Restart';
+  // The first shortage may be another tenant's doing. One that recurs without progress is the job's own.
+  const isOwnShortage =
+    isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
+  const counted =
+    action === undefined ? isOwnShortage || !uncountedCauses.has(termination.class) : action === 'Restart';
   if (counted && restarts >= policy.maxRestarts) {
     const used =
       policy.maxRestarts === 0
@@ -72,7 +79,15 @@ export function decideRestart(
   return { kind: 'restart', counted, failures, reason, message };
 }
 
-function matches({ onExitCodes = [], onReasons = [], onPodConditions = [] }: FailureRule, cause: Termination): boolean {
+/** A full volume, or the kubelet's eviction under node pressure. Source: pkg/kubelet/eviction/helpers.go. */
+function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
+  return kind === 'noSpace' || (kind === 'evicted' && message.includes('was low on'));
+}
+
+export function matches(
+  { onExitCodes = [], onReasons = [], onPodConditions = [] }: FailureRule,
+  cause: Pick<Failure, 'class' | 'reason' | 'exitCode'> & Pick<Termination, 'podConditions'>,
+): boolean {
   return (
     onExitCodes.some((code) => code === cause.exitCode) ||
     onReasons.some((reason) => reason === cause.reason || reason === capitalised(cause.class)) ||

@@ -71,6 +71,30 @@ describe('a job in a Kueue queue', () => {
     assert.deepEqual([cluster.status.restarts?.counted, cluster.status.goodput?.state], [0, 'Queued']);
   });
 
+  it('lets a preempted job export its model for one grace period before it deletes the pods', () => {
+    const { cluster, kueue } = running();
+    cluster.terminate('vgg-w1-a1', 0);
+    kueue.evict('Preempted');
+    cluster.reconcile();
+    assert.equal(cluster.pod('vgg-w0-a1').metadata.deletionTimestamp, undefined);
+    cluster.nowMs += cluster.plan()!.requeueAfterMs!;
+    cluster.reconcile();
+    assert.equal(cluster.pod('vgg-w0-a1').metadata.deletionTimestamp, '2026-01-01T00:00:30.000Z');
+  });
+
+  it('gives back an admission in which it is unschedulable, without a hold', () => {
+    const { cluster, kueue } = queued();
+    kueue.admit();
+    cluster.reconcile();
+    for (const name of cluster.podNames) cluster.schedule(name, { reason: 'Unschedulable', message: 'no room' });
+    cluster.reconcile();
+    cluster.nowMs += cluster.plan()!.requeueAfterMs!;
+    kueue.onWrite = () => assert.notEqual(workloadCondition(kueue.workload, 'QuotaReserved')?.reason, 'OnHold');
+    cluster.reconcile();
+    assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), cluster.status.restarts?.counted], [[], false, 0]);
+    assert.match(messageOf(cluster), /cannot be scheduled within this admission/);
+  });
+
   it('uses the default queue only if it has not started yet', () => {
     const { cluster, kueue, settle } = queued({});
     settle();

@@ -1,12 +1,15 @@
 import { failurePolicy } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
+import { hasEnded, type Pod } from '../../kube/core.ts';
 import {
   hasQuota,
+  isOnHold,
   type KueueCaches,
   kueueGroup,
   kueueResources,
   trueCondition,
   type Workload,
+  type WorkloadCondition,
   workloadCondition,
 } from '../../kube/kueue.ts';
 import {
@@ -19,14 +22,15 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import type { Action, Plan } from '../decision.ts';
+import { type Action, type Patch, type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { nodesToAvoid, recurringFaultMs } from '../failure/avoided-nodes.ts';
+import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
-import { isAwaited, removePods } from '../removal.ts';
-import { allowAvoidedNodes, restartUncounted } from '../status/end-attempt.ts';
-import { completeStatus, countWorkers } from '../status/status.ts';
+import { isAwaited, removePods, type WithFailurePolicy } from '../removal.ts';
+import { restartUncounted } from '../status/end-attempt.ts';
+import { completeStatus, countWorkers, isMember } from '../status/status.ts';
+import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
 import { flavorsOf, ungate, withAdmission } from './pods.ts';
 import {
   avoidedNodesOf,
@@ -39,7 +43,7 @@ import {
   policyPatch,
   workloadName,
 } from './workload.ts';
-import { finish, podsReady, release } from './workload-status.ts';
+import { evict, finish, podsReady, release } from './workload-status.ts';
 
 /** Kueue assigns jobs without a queue to the LocalQueue of this name, if their namespace has one. */
 const defaultQueue = 'default';
@@ -52,9 +56,12 @@ interface Queueing {
   job: Job;
   kueue: KueueCaches;
   image: string;
+  /** The queue that the job names, and the one that it is in. */
+  requested: string;
   queue: string;
   workload: Workload | undefined;
   policy: Policy | Problem;
+  /** Nodes that the next admission must not include. */
   avoided: string[];
   /** Why the Workload must change before the job can run. */
   outdated: string | undefined;
@@ -68,19 +75,16 @@ interface Queueing {
 export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
-  if (isFinished(plan.status)) {
-    // The outcome must be stored first. Otherwise a crash would leave an unfinished job with a finished Workload.
-    return workload && isFinished(status) ? adding(plan, patchStatus(workload, finish(workload, status, nowMs))) : plan;
-  }
+  if (isFinished(plan.status)) return adding(plan, finishing(observed, job, workload));
   const hasPods = observed.pods.some((pod) => isAwaited(observed, job, pod, false));
-  const queue = queueOf(observed, job, kueue, workload, hasPods);
-  if (queue === undefined) return withoutQueue(observed, plan, workload);
+  const requested = queueOf(observed, job, kueue, workload, hasPods);
+  if (requested === undefined) return withoutQueue(observed, plan, workload);
 
-  const avoidance = isBetweenAttempts(status) ? nodesToAvoid(job, status, nowMs) : status.avoidedNodes;
-  const avoided = avoidance?.required ? avoidance.names : [];
-  const outdated = workload && outdatedBecause(workload, job, queue, avoided);
+  const queue = workload && !mayMove(observed, job, kueue, workload, requested) ? workload.spec.queueName : requested;
+  const avoided = nodesWithRecurringFaults(status, nowMs);
+  const outdated = workload && outdatedBecause(workload, job, queue);
   const policy = policyOf(job, kueue);
-  const queueing = { observed, job, kueue, image, queue, workload, policy, avoided, outdated, hasPods };
+  const queueing = { observed, job, kueue, image, requested, queue, workload, policy, avoided, outdated, hasPods };
   const unavailable = apiProblem(queueing);
   if (job.spec.suspend) {
     const suspended = withAdmitted(observed, plan, false, { reason: 'Suspended', message: 'spec.suspend is true' });
@@ -89,7 +93,20 @@ export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
   const problem = admissionProblem(queueing);
   if (problem === undefined) return run(queueing, workload!, plan);
-  return withoutAvoidance(queueing) ?? adding(wait(queueing, problem), workloadActions(queueing));
+  const deferred =
+    workload && (untilExported(queueing, plan, problem) ?? afterFailedReplacement(observed, job, workload));
+  return deferred ?? adding(wait(queueing, problem), workloadActions(queueing));
+}
+
+/**
+ * Frees the quota of a finished job once its pods have freed their GPUs. The outcome must be stored first. Otherwise a
+ * crash would leave an unfinished job with a finished Workload.
+ */
+function finishing(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
+  const { status, pods, nowMs } = observed;
+  if (workload === undefined || !isFinished(status)) return [];
+  const holdsGpus = pods.some((pod) => !hasEnded(pod) && isAwaited(observed, job, pod, false));
+  return holdsGpus ? [] : patchStatus(workload, finish(workload, status, nowMs));
 }
 
 /**
@@ -101,15 +118,15 @@ export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   const { identity, status, pods, nowMs } = observed;
   if (conditionOf(status, 'Admitted') === undefined || kueue.workloads.availability !== 'served') return plan;
   const workload = kueue.workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
-  if (isFinished(status)) return workload ? adding(plan, patchStatus(workload, finish(workload, status, nowMs))) : plan;
   const active = pods.filter(isActive);
   const isAdmitted = workload && trueCondition(workload, 'Admitted') && !trueCondition(workload, 'Evicted');
-  if (isAdmitted && workload.spec.active !== false && active.length > 0) return plan;
+  if (isAdmitted && workload.spec.active !== false && active.length > 0 && !isFinished(status)) return plan;
 
   const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
   // Pods that have ended by themselves keep their outcome for when the job is reconciled again.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
+  if (isFinished(status)) return adding({ ...plan, ...removal }, finishing(observed, job, workload));
   const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, job, pod, false));
   const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
   const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
@@ -132,6 +149,14 @@ function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Wor
   // A job that started before the default queue was created keeps its pods.
   if (hasPods && admitted === undefined) return undefined;
   return kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) && defaultQueue;
+}
+
+/** A job that has started changes its queue only through a suspension, a waiting one only to an existing queue. */
+function mayMove({ status }: Observed, job: Job, kueue: KueueCaches, workload: Workload, queue: string): boolean {
+  if (job.spec.suspend || isOnHold(workload)) return true;
+  if (hasQuota(workload)) return trueCondition(workload, 'Evicted')?.reason === 'Stopped';
+  const exists = (name: string) => kueue.localQueues.store.get(`${job.namespace}/${name}`) !== undefined;
+  return !exists(workload.spec.queueName) || (exists(queue) && !isTrue(status, 'Restarting'));
 }
 
 /** Removes what remains of a job's former queue. */
@@ -175,14 +200,24 @@ function admissionProblem(queueing: Queueing): Problem | undefined {
     const why = cause === undefined ? '' : ` (${cause.reason}: ${cause.message})`;
     return { reason: 'Deactivated', message: `${name} is inactive${why}; to continue, set its spec.active to true` };
   }
+  if (outdated !== undefined) return { reason: 'Queued', message: `${name} must be admitted again: ${outdated}` };
   if (hasQuota(workload) && eviction !== undefined) {
     const reason = eviction.reason === 'Preempted' ? 'Preempted' : 'Evicted';
-    return { reason, message: `Kueue evicted ${name} (${eviction.reason}: ${eviction.message})` };
+    return { reason, message: `${name} was evicted (${describeEviction(eviction)})` };
   }
-  if (outdated !== undefined) return { reason: 'Queued', message: `${name} must be admitted again: ${outdated}` };
   if (trueCondition(workload, 'Admitted')) return undefined;
-  const message = `${name} waits in the queue ${queueing.queue}: ${pendingCause(workload)}${policyNote(queueing)}`;
+  const causes = [
+    pendingCause(workload),
+    ...(queueing.avoided.length > 0 ? [`it avoids ${queueing.avoided.join(', ')} after repeated faults`] : []),
+    ...(eviction && eviction.reason !== 'Stopped' ? [`it was evicted (${describeEviction(eviction)})`] : []),
+  ];
+  const message = `${name} waits in the queue ${queueing.queue}: ${causes.join('; ')}${policyNote(queueing)}`;
   return { reason: 'Queued', message };
+}
+
+function describeEviction({ reason, message }: WorkloadCondition): string {
+  const advice = "; not all pods were running within the timeout of Kueue's waitForPodsReady";
+  return `${reason}: ${message}${reason === 'PodsReadyTimeout' ? advice : ''}`;
 }
 
 function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | undefined {
@@ -202,7 +237,9 @@ function pendingCause(workload: Workload): string {
 }
 
 /** Names a label of the job that has not reached the Workload. */
-function policyNote({ workload, policy }: Queueing): string {
+function policyNote({ workload, policy, requested, queue }: Queueing): string {
+  if (requested !== queue)
+    return `; the change to the queue ${requested} has no effect yet: check that it exists, and suspend and resume the job`;
   if ('reason' in policy) return `; a label of the job has no effect: ${policy.message}`;
   const isDeferred =
     workload !== undefined &&
@@ -211,17 +248,46 @@ function policyNote({ workload, policy }: Queueing): string {
   return isDeferred ? '; the changed time limit applies from the next admission' : '';
 }
 
-function run(queueing: Queueing, workload: Workload, plan: Plan): Plan {
-  const { observed, kueue } = queueing;
-  const message = `admitted by ClusterQueue ${workload.status?.admission?.clusterQueue}${policyNote(queueing)}`;
+function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
+  const { observed, job, kueue } = queueing;
+  const { plan, update, note = '' } = onUsableNodes(observed, job, workload, planned);
+  const message = `admitted by ClusterQueue ${workload.status?.admission?.clusterQueue}${note}${policyNote(queueing)}`;
   const actions = plan.actions.map(
     (action): Action =>
       action.kind === 'createPod' ? { ...action, pod: withAdmission(action.pod, workload, kueue) } : action,
   );
+  const readiness = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
   // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
-  const update = updatePolicy(queueing) ?? patchStatus(workload, podsReady(workload, plan.status, observed.nowMs));
+  const write = updatePolicy(queueing) ?? patchStatus(workload, readiness ?? update);
   const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
-  return adding(admitted, [...ungate(observed.pods, workload), ...update]);
+  return adding(admitted, [...ungate(observed.pods, workload), ...write]);
+}
+
+/**
+ * Kueue's timeout is fixed, whereas `limits.startupSeconds` is extended by progress. The pods therefore count as ready
+ * as soon as each runs a container.
+ */
+function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
+  if (isTrue(status, 'Running') || isBetweenAttempts(status)) return isTrue(status, 'Running');
+  const size = job.spec.workers.replicas;
+  const hasStarted = ({ status: { initContainerStatuses = [], containerStatuses = [] } = {} }: Pod) =>
+    [...initContainerStatuses, ...containerStatuses].some(({ state }) => state?.running);
+  return pods.filter((pod) => isMember(pod, status, size) && hasStarted(pod)).length === size;
+}
+
+/**
+ * An evicted job that has finished training gets a grace period before its pods are deleted. A deleted pod is gone as
+ * soon as it exits, and an operator that is restarting would miss its success.
+ */
+function untilExported({ observed, job, workload }: Queueing, plan: Plan, problem: Problem): Plan | undefined {
+  const { step = 0, totalSteps = Infinity } = observed.report?.progress ?? plan.status.progress ?? {};
+  const isExporting = isTrue(plan.status, 'Running') && (step >= totalSteps || plan.status.workers?.succeeded);
+  const eviction = trueCondition(workload!, 'Evicted');
+  if (!isExporting || eviction === undefined) return undefined;
+  const seconds = Number(job.spec.workers.template.spec?.['terminationGracePeriodSeconds'] ?? 30);
+  const leftMs = observed.timeLeft('export', seconds * 1000, Date.parse(eviction.lastTransitionTime));
+  const message = `${problem.message}; the job has ${seconds} s to finish its export`;
+  return leftMs > 0 ? withAdmitted(observed, waking(plan, leftMs), true, { ...problem, message }) : undefined;
 }
 
 /** Ends the attempt and then deletes its pods, with their full grace period for a checkpoint. */
@@ -256,31 +322,28 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   return withAdmitted(observed, { ...plan, actions, status }, true, problem);
 }
 
-/** Allows the avoided nodes again if the topology has no room without them, as for an unschedulable pod. */
-function withoutAvoidance({ observed, job, workload, outdated }: Queueing): Plan | undefined {
-  if (workload === undefined || outdated !== undefined || avoidedNodesOf(workload).length === 0) return undefined;
-  const { status = '', message = '' } = workloadCondition(workload, 'QuotaReserved') ?? {};
-  if (status !== 'False' || !message.includes('topology "')) return undefined;
-  if (recurringFaultMs(observed.status, observed.nowMs) > 0) return undefined;
-  return allowAvoidedNodes(observed, job, avoidedNodesOf(workload));
-}
-
 /** The next write to the Workload of a job that may not run. Each one triggers another reconcile. */
 function workloadActions(queueing: Queueing): Action[] {
   const { observed, job, queue, workload, policy, avoided, image, outdated, hasPods } = queueing;
-  if (hasPods || !isBetweenAttempts(observed.status) || workload?.metadata.deletionTimestamp) return [];
+  if (workload?.metadata.deletionTimestamp) return [];
+  // A hold lets other jobs pass, so only the user's changes cause one.
+  const hold = job.spec.suspend ? 'spec.suspend of the TrainingJob is true' : outdated;
+  if (hasPods || !isBetweenAttempts(observed.status))
+    return workload && hold ? patchStatus(workload, evict(workload, 'Stopped', hold, observed.nowMs)) : [];
   if (workload === undefined) {
     if (job.spec.suspend || creationProblem(queueing) !== undefined) return [];
     const desired = desiredWorkload(job, queue, avoided, image);
     return [{ kind: 'createWorkload', workload: { ...desired, spec: { ...desired.spec, ...policy } } }];
   }
   if (trueCondition(workload, 'Finished')) return [deletion(workload)];
-  const hold = job.spec.suspend ? 'spec.suspend of the TrainingJob is true' : outdated;
-  const requeue = patchStatus(workload, release(workload, hold, observed.nowMs));
-  if (hasQuota(workload)) return requeue;
-  if (outdated === undefined) return updatePolicy(queueing) ?? requeue;
-  const { metadata, spec } = desiredWorkload(job, queue, avoided, image);
-  return [patch(workload, { metadata: { annotations: metadata.annotations }, spec })];
+  const isCurrent = outdated === undefined && avoidedNodesOf(workload).join() === avoided.join();
+  const desired = isCurrent ? undefined : desiredWorkload(job, queue, avoided, image);
+  const change = desired && { metadata: { annotations: desired.metadata.annotations }, spec: desired.spec };
+  const status = release(workload, hold, observed.nowMs);
+  // Without a hold, the change races with the next admission. If it loses, the job has still kept its place.
+  if (hasQuota(workload)) return patchStatus(workload, status, hold ? undefined : change);
+  if (hold && status) return patchStatus(workload, status);
+  return change ? [patch(workload, change)] : (updatePolicy(queueing) ?? patchStatus(workload, status));
 }
 
 function updatePolicy({ workload, policy }: Queueing): Action[] | undefined {
@@ -301,15 +364,12 @@ function adding(plan: Plan, actions: Action[]): Plan {
   return { ...plan, actions: [...plan.actions, ...actions] };
 }
 
-function patch(
-  { metadata: { name, resourceVersion } }: Workload,
-  body: { metadata?: object; [field: string]: unknown },
-) {
+function patch({ metadata: { name, resourceVersion } }: Workload, body: Patch) {
   return { kind: 'patchWorkload', name, patch: { ...body, metadata: { ...body.metadata, resourceVersion } } } as const;
 }
 
-function patchStatus(workload: Workload, status: object | undefined): Action[] {
-  return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status' }];
+function patchStatus(workload: Workload, status: object | undefined, next?: Patch): Action[] {
+  return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status', next }];
 }
 
 function deletion({ metadata: { name, uid = '' } }: Workload): Action {

@@ -1,6 +1,6 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { hasQuota, trueCondition, type Workload, workloadCondition } from '../../kube/kueue.ts';
+import { hasQuota, isOnHold, trueCondition, type Workload, workloadCondition } from '../../kube/kueue.ts';
 import { conditionOf, isTrue } from '../conditions.ts';
 
 /*
@@ -24,57 +24,71 @@ function conditionsWith(workload: Workload, nowMs: number, updates: Update[]) {
 /** After these evictions, Kueue itself requeues the Workload once the cause is gone. */
 const awaitedEvictions = /^(Deactivated|PodsReadyTimeout|AdmissionCheck|ClusterQueueStopped|LocalQueueStopped)/;
 
+/** Kueue admits a Workload without asking the admission checks that are still Ready. */
+function resetChecks({ status }: Workload, nowMs: number) {
+  const reset = {
+    state: 'Pending',
+    message: 'The Workload must be admitted again',
+    lastTransitionTime: timestamp(nowMs),
+  };
+  return status?.admissionChecks?.map((check) => (check.state === 'Pending' ? check : { name: check.name, ...reset }));
+}
+
 /**
- * For a job without pods: gives back the quota, and puts the Workload in its queue or on hold.
+ * Ends an admission as Kueue does. The condition tells the controllers of admission checks to discard what they hold
+ * for it, such as a ProvisioningRequest for the former size. The quota stays reserved until {@link release}.
+ */
+export function evict(workload: Workload, reason: string, message: string, nowMs: number): object | undefined {
+  // Kueue itself evicts an inactive Workload.
+  if (!hasQuota(workload) || trueCondition(workload, 'Evicted') || workload.spec.active === false) return undefined;
+  const conditions = conditionsWith(workload, nowMs, [['Evicted', true, reason, message]]);
+  return { conditions, admissionChecks: resetChecks(workload, nowMs), unhealthyNodes: null };
+}
+
+/**
+ * For a job without pods: the next step of giving back the quota, and of putting the Workload in its queue or on hold.
+ * Without a hold, Kueue frees the quota and requeues the Workload at once, so that no younger one gets in between.
  * @param hold why Kueue must not admit the Workload yet
  */
 export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
   const reservation: Update = ['QuotaReserved', false, hold ? 'OnHold' : 'Pending', hold ?? 'Waiting in the queue'];
   const isActive = workload.spec.active !== false;
+  const admissionChecks = resetChecks(workload, nowMs);
   if (!hasQuota(workload)) {
-    const isOnHold = workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
-    if (!isActive || isOnHold === (hold !== undefined)) return undefined;
-    return { conditions: conditionsWith(workload, nowMs, [reservation]) };
+    if (!isActive || isOnHold(workload) === (hold !== undefined)) return undefined;
+    return { conditions: conditionsWith(workload, nowMs, [reservation]), admissionChecks };
   }
   const eviction = trueCondition(workload, 'Evicted');
-  if (eviction === undefined && (hold === undefined || !isActive)) return undefined;
+  if (eviction === undefined) return hold === undefined ? undefined : evict(workload, 'Stopped', hold, nowMs);
+  const awaited = awaitedEvictions.exec(eviction.reason)?.[0];
   const updates: Update[] = [
     reservation,
     ['Admitted', false, 'NoReservation', 'The workload has no reservation'],
     ['PodsReady', false, 'WaitForStart', 'The job has no pods'],
+    ['Requeued', awaited === undefined, awaited ?? eviction.reason, eviction.message],
   ];
-  if (eviction !== undefined) {
-    const awaited = awaitedEvictions.exec(eviction.reason)?.[0];
-    updates.push(['Requeued', awaited === undefined, awaited ?? eviction.reason, eviction.message]);
-  }
-  const { accumulatedPastExecutionTimeSeconds: pastSeconds = 0, admissionChecks } = workload.status ?? {};
+  const { accumulatedPastExecutionTimeSeconds: pastSeconds = 0 } = workload.status ?? {};
   const admittedMs = Date.parse(trueCondition(workload, 'Admitted')?.lastTransitionTime ?? timestamp(nowMs));
   const seconds = pastSeconds + Math.max(0, Math.floor((nowMs - admittedMs) / 1000));
   return {
     admission: null,
+    admissionChecks,
+    unhealthyNodes: null,
     // Kueue sets DeactivationTarget again while the pods terminate, and would then undo a reactivation.
     conditions: conditionsWith(workload, nowMs, updates).filter(
       ({ type }) => isActive || type !== 'DeactivationTarget',
     ),
     // A Workload that has used up its time gets the full time again if an administrator reactivates it.
-    accumulatedPastExecutionTimeSeconds: eviction?.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
-    // Kueue resets these only when it evicts.
-    ...(eviction === undefined && {
-      unhealthyNodes: null,
-      admissionChecks: admissionChecks?.map(({ name }) => {
-        return { name, state: 'Pending', message: 'The quota was released', lastTransitionTime: timestamp(nowMs) };
-      }),
-    }),
+    accumulatedPastExecutionTimeSeconds: eviction.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
   };
 }
 
 /** Without this condition, Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
-export function podsReady(workload: Workload, status: TrainingJobStatus, nowMs: number): object | undefined {
-  const isReady = isTrue(status, 'Running');
+export function podsReady(workload: Workload, isReady: boolean, nowMs: number): object | undefined {
   if (isReady === (trueCondition(workload, 'PodsReady') !== undefined)) return undefined;
   const hasRecovered = workloadCondition(workload, 'PodsReady')?.reason === 'WaitForRecovery';
   const update: Update = isReady
-    ? ['PodsReady', true, hasRecovered ? 'Recovered' : 'Started', 'All workers are ready']
+    ? ['PodsReady', true, hasRecovered ? 'Recovered' : 'Started', 'All pods are running']
     : ['PodsReady', false, 'WaitForRecovery', 'The job is restarting'];
   return { conditions: conditionsWith(workload, nowMs, [update]) };
 }

@@ -1,14 +1,8 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { labels } from '@hayate/crds/worker-config.ts';
-import {
-  hasQuota,
-  type KueueCaches,
-  kueueGroup,
-  topologyLevels,
-  trueCondition,
-  type Workload,
-} from '../../kube/kueue.ts';
+import type { Container } from '../../kube/core.ts';
+import { hasQuota, type KueueCaches, kueueGroup, trueCondition, type Workload } from '../../kube/kueue.ts';
 import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { withAvoidedNodes } from '../failure/avoided-nodes.ts';
@@ -47,24 +41,29 @@ function hashOf({ spec: { workers } }: Job): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16);
 }
 
-/** Why the Workload no longer describes the job, in fields that are immutable while it has quota. */
-export function outdatedBecause(workload: Workload, job: Job, queue: string, avoided: string[]): string | undefined {
+/** Why the Workload must not be admitted as it is. These fields are immutable while it has quota. */
+export function outdatedBecause(workload: Workload, job: Job, queue: string): string | undefined {
   if (workload.spec.queueName !== queue) return `the queue is now ${queue}`;
-  if (workload.metadata.annotations?.[hashAnnotation] !== hashOf(job)) return 'spec.workers has changed';
-  const known = avoidedNodesOf(workload);
-  if (!hasQuota(workload)) return isDeepStrictEqual(known, avoided) ? undefined : 'the avoided nodes have changed';
-  // Unless Kueue has pinned the pods to nodes, a replacement can avoid a node within the same admission.
-  const isPinned = topologyLevels(workload)?.includes('kubernetes.io/hostname') === true;
-  const faulty = isPinned ? avoided.filter((node) => !known.includes(node)) : [];
-  return faulty.length === 0 ? undefined : `the workers must avoid ${faulty.join(', ')} after recent failures`;
+  return workload.metadata.annotations?.[hashAnnotation] === hashOf(job) ? undefined : 'spec.workers has changed';
+}
+
+/**
+ * The API server defaults a pod's requests to its limits before it applies a LimitRange, and Kueue does so afterwards.
+ * Variables do not affect scheduling, and may hold secrets.
+ */
+function asBooked({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
+  return {
+    ...container,
+    env: [],
+    resources: { ...others, ...(limits && { limits }), requests: { ...limits, ...requests } },
+  };
 }
 
 /** The Workload without its {@link Policy}. Source of the topology annotations: Kueue's topology_types.go. */
 export function desiredWorkload(job: Job, queueName: string, avoided: string[], image: string): Workload {
   const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
   const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
-  // Variables do not affect scheduling, and may hold secrets.
-  const containers = spec.containers.map((container) => ({ ...container, env: [] }));
+  const containers = { containers: spec.containers.map(asBooked), initContainers: spec.initContainers?.map(asBooked) };
   const annotation = (name: string) => metadata.annotations?.[`${kueueGroup}/podset-${name}`];
   const topologyRequest = {
     required: annotation('required-topology'),
@@ -75,7 +74,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
     podsetSliceRequiredTopologyConstraints: parsed(annotation('slice-required-topology-constraints')),
     podIndexLabel: labels.workerIndex,
   };
-  const template = { metadata: job.spec.workers.template.metadata, spec: { ...spec, containers } };
+  const template = { metadata: job.spec.workers.template.metadata, spec: { ...spec, ...containers } };
   const provisioning = Object.entries(job.annotations ?? {}).filter(([key]) =>
     key.startsWith(`provreq.${kueueGroup}/`),
   );

@@ -1,4 +1,5 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
+import { groupAttemptOf } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
 import {
@@ -10,8 +11,9 @@ import {
   normal,
   startMessage,
   warning,
+  withConditions,
 } from '../conditions.ts';
-import type { Plan } from '../decision.ts';
+import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
@@ -20,7 +22,7 @@ import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { pendingRecovery, replacedIn, survivorFailures } from '../recovery.ts';
 import { isAwaited, type Removal, removePods } from '../removal.ts';
-import { workerState } from '../restart.ts';
+import { attemptOf, indexOf, isStop, workerState } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { fail } from '../status/end-attempt.ts';
@@ -78,6 +80,19 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   };
 }
 
+/**
+ * True if the workers finished within their grace period, after their attempt was ended from outside. Rank 0 exits
+ * last, once it has written the result, so it vouches for the pods that are gone.
+ */
+export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nowMs }: Observed): boolean {
+  const first = groupAttemptOf(status);
+  const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
+  if (failure !== undefined && !isStop(failure)) return false;
+  const group = pods.filter((pod) => attemptOf(pod) >= first);
+  if (succeededAttempt < first && !group.some((pod) => indexOf(pod) === 0)) return false;
+  return group.every((pod) => workerState(pod, nowMs).kind === 'succeeded');
+}
+
 /** Applies FailJob rules to survivors. Any other failed survivor is replaced as part of the pending restart. */
 function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
   const { attempt = 0, failures = [] } = observed.status;
@@ -124,15 +139,21 @@ export function withDeadline(observed: Observed, job: Job, plan: Plan): Plan {
  */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  // After a deadline, the workers are healthy and would keep training.
-  const mustStop = conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded';
+  // After a deadline, the workers are healthy and would keep training. In a queue, other jobs wait for their GPUs.
+  const mustStop =
+    conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
   const toDelete = pods.filter((pod) => {
     if (cleanup.pods === 'None' && !mustStop) return false;
     return cleanup.pods === 'All' || isUnfinished(pod, nowMs);
   });
   const { overdue: _, ...removal } = removePods(observed, job, toDelete);
   const conditions = (status.conditions ?? []).map((c) => ({ ...c, observedGeneration: job.generation }));
-  const settled = { ...status, observedGeneration: job.generation, conditions };
+  const settled = withConditions(
+    { ...status, observedGeneration: job.generation, conditions },
+    job.generation,
+    nowMs,
+    [],
+  );
   const plan = {
     ...removal,
     status: withReady(withProgress(settled, observed), observed, job),
@@ -141,7 +162,7 @@ export function cleanUp(observed: Observed, job: Job): Plan {
   const ttl = cleanup.ttlSecondsAfterFinished;
   if (ttl === undefined) return plan;
   const leftMs = observed.timeLeft('ttl', ttl * 1000, Date.parse(status.completionTime ?? timestamp(nowMs)));
-  if (leftMs > 0) return { ...plan, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
+  if (leftMs > 0) return waking(plan, leftMs);
   return {
     ...plan,
     actions: [{ kind: 'deleteJob', name: job.name, uid: job.uid }],

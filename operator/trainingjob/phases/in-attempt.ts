@@ -5,7 +5,7 @@ import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { maxActionsPerReconcile } from '../batches.ts';
-import { accepted, conditionOf, type DesiredCondition, isTrue, normal, warning } from '../conditions.ts';
+import { accepted, conditionOf, type DesiredCondition, isFinished, isTrue, normal, warning } from '../conditions.ts';
 import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
 import { withCredentials } from '../desired/credentials.ts';
@@ -14,6 +14,7 @@ import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
 import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { lossOf } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
@@ -25,6 +26,7 @@ import {
   abandonRecovery,
   allowAvoidedNodes,
   endAttempt,
+  nodeVerdictMs,
   releaseNodes,
   rescale,
   restartForCredentials,
@@ -50,14 +52,14 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   if (termination !== undefined) {
     const others = members.filter(({ state: { kind } }) => kind === 'running' || kind === 'waiting').length;
     const first = rootCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
-    if (first.kind === 'known') return endAttempt(observed, job, first.termination);
+    if (first.kind === 'known') return endAfterFailure(observed, job, group, first.termination);
     delaysMs.push(first.delayMs);
   } else if (missing.length === 0 && members.every(({ state }) => state.kind === 'succeeded')) {
     return succeed(observed, job);
   }
 
   const unresponsive = unresponsiveWorker(observed, job, group);
-  if (unresponsive && unresponsive.leftMs <= 0) return endAttempt(observed, job, unresponsive.termination);
+  if (unresponsive && unresponsive.leftMs <= 0) return endAfterFailure(observed, job, group, unresponsive.termination);
   const problem = rejoinProblem(observed, job, group);
   if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
   delaysMs.push(...[unresponsive, problem].flatMap((pending) => pending?.leftMs ?? []));
@@ -117,6 +119,28 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     ...(delaysMs.length > 0 && { requeueAfterMs: Math.min(...delaysMs) }),
     ...(source !== undefined && { reportSource: source }),
   };
+}
+
+/**
+ * A worker that falls silent may have lost its node, which is a disruption. The job therefore does not fail for that
+ * until Kubernetes has had the time to notice.
+ */
+function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
+  const { status, nodes, nowMs } = observed;
+  const silent = members.filter(({ state }) => state.kind === 'running').map(({ pod }) => pod);
+  const isSilence = cause.class === 'unresponsive' || cause.class === 'peerLost';
+  if (!isSilence || nodes === undefined || silent.length === 0) return endAttempt(observed, job, cause);
+  for (const pod of silent) {
+    const loss =
+      cause.class === 'peerLost' || pod.metadata.name === cause.pod ? lossOf(nodes, pod.spec.nodeName) : undefined;
+    if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
+  }
+  const plan = endAttempt(observed, job, cause);
+  const leftMs = observed.timeLeft('node verdict', nodeVerdictMs);
+  if (!isFinished(plan.status) || leftMs <= 0) return plan;
+  const message = `attempt ${status.attempt}: ${cause.message}; the job fails unless Kubernetes reports a lost node`;
+  const waiting = { type: 'Running', status: isTrue(status, 'Running'), reason: 'Unresponsive', message } as const;
+  return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], requeueAfterMs: leftMs };
 }
 
 /** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */

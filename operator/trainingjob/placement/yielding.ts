@@ -1,7 +1,7 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
-import type { Plan } from '../decision.ts';
+import { type Plan, waking } from '../decision.ts';
 import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
 import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
@@ -48,7 +48,7 @@ export function withYielding(observed: Observed, planned: Plan): Plan {
   // The counts are part of the name, so that each placed pod restarts the delay.
   const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled.length}`, 0);
   const leftMs = (isBehind ? 0 : holdMsOf(stored, competitors)) - stalledMs;
-  if (leftMs > 0) return { ...plan, requeueAfterMs: Math.min(leftMs, plan.requeueAfterMs ?? leftMs) };
+  if (leftMs > 0) return waking(plan, leftMs);
   const cause = conditionOf(plan.status, 'Running')?.message ?? '';
   return yieldToOthers({ ...observed, status: plan.status }, job, cause);
 }

@@ -1,10 +1,12 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import { accepted, normal, warning } from '../conditions.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { accepted, isTrue, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
-import { decideRestart } from '../failure/policy.ts';
+import { lossOf } from '../failure/lost-nodes.ts';
+import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
@@ -27,6 +29,7 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
     counted - recovered,
     job.spec.failurePolicy,
     isNodeSuspect(termination, status, observed.pods),
+    status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0,
   );
   const { reason, failures } = decision;
   const base = { ...status, failures, workers: countWorkers(observed, job) };
@@ -47,6 +50,31 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
   const event = warning('Restarting', `${message}; ${action}${when}`);
   return { actions: [], status: next, events: [event] };
+}
+
+/** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
+export const nodeVerdictMs = 60_000;
+
+/**
+ * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of an unresponsive
+ * worker then turns out to be lost, this names it as the cause, and takes back the count.
+ */
+export function withLostNodesExcused({ status, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
+  const { failures = [], restarts, conditions = [] } = status;
+  const failure = failures.find(
+    ({ class: kind, node, time }) =>
+      kind === 'unresponsive' && nowMs - Date.parse(time) < 5 * nodeVerdictMs && lossOf(nodes, node),
+  );
+  if (failure === undefined || restarts === undefined || restarts.counted <= (restarts.recovered ?? 0)) return status;
+  if (job.spec.failurePolicy.rules?.some((rule) => matches(rule, failure))) return status;
+  const loss = lossOf(nodes, failure.node)!;
+  const cause = { reason: 'Evicted', message: `attempt ${failure.attempt}: ${loss.message}` };
+  return {
+    ...status,
+    failures: failures.map((each) => (each === failure ? { ...each, class: 'evicted', ...loss } : each)),
+    restarts: { ...restarts, counted: restarts.counted - 1, uncounted: (restarts.uncounted ?? 0) + 1 },
+    conditions: conditions.map((each) => (each.reason === 'Unresponsive' ? { ...each, ...cause } : each)),
+  };
 }
 
 /** Marks the job as failed, and cancels a pending restart. */
@@ -143,11 +171,15 @@ export function succeed(observed: Observed, job: Job): Plan {
     stoppedEarly === undefined
       ? `${workers} finished ${length}`
       : `${workers} stopped early, after ${step} of ${steps ?? totalSteps} steps: ${stoppedEarly}`;
-  const done = { ...status, workers: countWorkers(observed, job), completionTime: timestamp(nowMs) };
+  const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
+  // The pods of a job that was being stopped may be gone.
+  const counts = { desired: size, created: size, ready: 0, succeeded: size, failed: 0, summary: `0/${size}` };
+  const done = { ...status, restarts, workers: counts, completionTime: timestamp(nowMs) };
   const next = completeStatus(observed, done, [
     accepted,
     { type: 'Running', status: false, reason: 'Succeeded', message },
     { type: 'Restarting', status: false, reason: 'Succeeded', message },
+    { type: 'Suspended', status: false, reason: 'Succeeded', message },
     { type: 'Succeeded', status: true, reason: 'AllWorkersSucceeded', message },
   ]);
   return { actions: [], status: next, events: [normal('Succeeded', message)] };

@@ -124,6 +124,7 @@ describe('ReportReader with a terminated pod', () => {
     reader.follow('n/vgg', source);
     assert.deepEqual(reader.latest('n/vgg'), last);
     assert.deepEqual(clock.waitingMs, []);
+    assert.deepEqual(reader.success('n/vgg'), { uid: 'u', attempt: 2 });
   });
 
   it("accepts only rank 0's report for its pod's job, and for its attempt or a later one", () => {

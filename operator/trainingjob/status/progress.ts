@@ -4,7 +4,7 @@ import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
 import type { ReportSource } from '../decision.ts';
-import { attemptOf, indexOf, terminationMessageOf } from '../restart.ts';
+import { attemptOf, indexOf, terminationMessageOf, workerState } from '../restart.ts';
 
 export interface ReportReaderOptions {
   clock: Clock;
@@ -33,6 +33,7 @@ const maxBytes = 64 * 1024;
 export class ReportReader {
   readonly #options: ReportReaderOptions;
   readonly #followed = new Map<string, Followed>();
+  readonly #successes = new Map<string, { uid: string; attempt: number }>();
 
   constructor(options: ReportReaderOptions) {
     this.#options = options;
@@ -40,6 +41,11 @@ export class ReportReader {
 
   latest(key: string): WorkerReport | undefined {
     return this.#followed.get(key)?.latest;
+  }
+
+  /** The job and attempt of the last pod of rank 0 that exited with code 0. */
+  success(key: string): { uid: string; attempt: number } | undefined {
+    return this.#successes.get(key);
   }
 
   /** Starts polling `source`. If it is undefined, stops polling but keeps the latest report. */
@@ -58,9 +64,12 @@ export class ReportReader {
    * job may be gone before the next reconcile.
    */
   observePod(key: string, pod: Pod): void {
-    const last = indexOf(pod) === 0 ? terminationMessageOf(pod)?.report : undefined;
+    if (indexOf(pod) !== 0) return;
+    const uid = controllerOf(pod)?.uid ?? '';
+    if (workerState(pod, 0).kind === 'succeeded') this.#successes.set(key, { uid, attempt: attemptOf(pod) });
+    const last = terminationMessageOf(pod)?.report;
     // A survivor reports a later attempt than the one that created it.
-    const source = { uid: controllerOf(pod)?.uid ?? '', attempt: Math.max(attemptOf(pod), last?.job.attempt ?? 0) };
+    const source = { uid, attempt: Math.max(attemptOf(pod), last?.job.attempt ?? 0) };
     const report = last && parseReport(last, source);
     const known = this.#followed.get(key);
     const latest = known?.latest?.job;
@@ -73,6 +82,7 @@ export class ReportReader {
   forget(key: string): void {
     this.#followed.get(key)?.cancel();
     this.#followed.delete(key);
+    this.#successes.delete(key);
   }
 
   close(): void {

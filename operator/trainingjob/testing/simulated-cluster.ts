@@ -48,6 +48,8 @@ export class SimulatedCluster {
   jobDefaults: JobDefaults | undefined;
   kueue: SimulatedKueue | undefined;
   nodes: Caches['nodes'];
+  /** The success of rank 0 that the operator has seen in a watch event. */
+  success: { uid: string; attempt: number } | undefined;
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   #version = 0;
 
@@ -78,7 +80,7 @@ export class SimulatedCluster {
   }
 
   observe(): Observed | undefined {
-    return observe(key, this, this.report, this.nowMs, this.#delays.of(key));
+    return observe(key, this, this.report, this.nowMs, this.#delays.of(key), this.success);
   }
 
   plan(): Plan | undefined {
@@ -118,6 +120,12 @@ export class SimulatedCluster {
   reconcile(limit = 20): void {
     for (let i = 0; i < limit; i++) if (this.reconcileOnce() === 0) return;
     throw new Error(`no convergence after ${limit} reconciles; last writes: ${this.writes.slice(-8).join(', ')}`);
+  }
+
+  /** Forgets what the operator keeps only in memory. */
+  restartOperator(): void {
+    this.#delays.forget(key);
+    this.success = undefined;
   }
 
   setClockBack(ms: number): void {
@@ -208,7 +216,7 @@ export class SimulatedCluster {
         this.kueue!.workloads.store.put(action.workload);
         break;
       case 'patchWorkload':
-        this.kueue!.patch(action.patch);
+        this.kueue!.write(action.patch, action.next);
         break;
       case 'deleteWorkload':
         this.kueue!.workloads.store.replace([]);

@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict';
 import {
   hasQuota,
   type KueueCaches,
@@ -26,10 +27,22 @@ export class SimulatedKueue implements KueueCaches {
   });
   readonly workloadPriorityClasses = served<PriorityClass>({ metadata: { name: 'high' }, value: 100 });
   readonly priorityClasses = served<PriorityClass>();
+  /** Called after each write of the operator. `isFollowed` is true if another is sent at once. */
+  onWrite: (isFollowed: boolean) => void = () => {};
   #version = 0;
 
   get workload(): Workload {
     return this.workloads.store.list()[0]!;
+  }
+
+  /** Applies the operator's patches. As in the API server, one for an older version has no effect. */
+  write(patch: { metadata?: { resourceVersion?: string }; spec?: object }, next?: object): void {
+    if (patch.metadata?.resourceVersion !== this.workload.metadata.resourceVersion) return;
+    assert.ok(!hasQuota(this.workload) || !('podSets' in (patch.spec ?? {})), 'pod sets with quota are immutable');
+    this.patch(patch);
+    const { resourceVersion = '' } = this.workload.metadata;
+    this.onWrite(next !== undefined);
+    if (next) this.write(mergePatch(next, { metadata: { resourceVersion } }) as object);
   }
 
   /** Applies a JSON merge patch. */

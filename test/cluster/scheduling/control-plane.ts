@@ -48,6 +48,16 @@ export async function spawnOperator(gangScheduler: GangSchedulerName): Promise<C
     '--worker-image=worker',
     '--log-level=error',
   ];
+  return launch(args);
+}
+
+/** Kills the operator, and starts it again. */
+export async function respawn(operator: ChildProcess): Promise<ChildProcess> {
+  await stop(operator);
+  return launch(operator.spawnargs.slice(1));
+}
+
+async function launch(args: string[]): Promise<ChildProcess> {
   const operator = spawn(process.execPath, args, { stdio: 'inherit' });
   process.once('exit', () => operator.kill());
   await untilReady(operatorUrl);

@@ -27,23 +27,30 @@ export class FakeNodes {
   readonly pods = reflectorOf<Pod>(podResource);
   /** Node name → exit code with which every container on it fails. */
   readonly faults = new Map<string, number>();
+  /** Nodes whose kubelet does nothing. */
+  readonly stopped = new Set<string>();
+  /** Nodes on which containers run, but never become ready. */
+  readonly unready = new Set<string>();
   #addresses = 0;
 
-  async start(count: number): Promise<void> {
+  /** A Node whose name must start with `fake-`. */
+  manifest(name: string, labels: Record<string, string>): object {
     // With few CPUs, each pod lowers a node's score, so the scheduler spreads the pods evenly.
     const capacity = { cpu: '1', memory: '2Ti', pods: '110', 'nvidia.com/gpu': String(gpusPerNode) };
-    const node = {
+    const metadata = { name, labels: { 'kubernetes.io/hostname': name, ...labels } };
+    return {
       apiVersion: 'v1',
       kind: 'Node',
+      metadata,
       status: { capacity, conditions: [{ type: 'Ready', status: 'True' }] },
     };
-    const metadataOf = (index: number) => {
-      const name = `fake-${index}`;
-      return { name, labels: { 'kubernetes.io/hostname': name, pool: 'fake', rack: `r${index % 2}` } };
-    };
-    await apply(...Array.from({ length: count }, (_, index) => ({ ...node, metadata: metadataOf(index) })));
+  }
+
+  async start(count: number): Promise<void> {
+    const nodeAt = (index: number) => this.manifest(`fake-${index}`, { pool: 'fake', rack: `r${index % 2}` });
+    await apply(...Array.from({ length: count }, (_, index) => nodeAt(index)));
     this.pods.onChange(({ kind, object: pod }) => {
-      if (kind === 'delete' || !pod.spec.nodeName?.startsWith('fake-')) return;
+      if (kind === 'delete' || !pod.spec.nodeName?.startsWith('fake-') || this.stopped.has(pod.spec.nodeName)) return;
       this.#sync(pod, pod.spec.nodeName).catch((error: unknown) => {
         // The concurrent change triggers another sync.
         if (!isNotFound(error) && !isConflict(error)) console.error(error);
@@ -73,7 +80,7 @@ export class FakeNodes {
 
   async #report(pod: Pod, phase: string, state: ContainerStatus['state']): Promise<void> {
     const { namespace = '', name, resourceVersion } = pod.metadata;
-    const ready = phase === 'Running';
+    const ready = phase === 'Running' && !this.unready.has(pod.spec.nodeName!);
     const others = (pod.status?.conditions ?? []).filter(({ type }) => type !== 'Ready');
     const address = ++this.#addresses;
     const status = {

@@ -160,7 +160,7 @@ describe('32 GPUs with Kueue', () => {
     await until('the last checkpoint', () => podsOf('victim').length === 0);
   });
 
-  it('place neighboring ranks together, and admit a job again without its faulty node', async () => {
+  it('place neighboring ranks together, and replace a faulty node', async () => {
     await createTopologyQueue();
     const metadata = { annotations: { 'kueue.x-k8s.io/podset-preferred-topology': 'rack' } };
     const workers = { replicas: 6, processesPerWorker: 4, resourceName: 'nvidia.com/gpu', template: { metadata } };

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict';
+import type { Node } from '../../kube/core.ts';
+import { Store } from '../../kube/store.ts';
+import { conditionOf } from '../conditions.ts';
+import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
+
+const withReady = (status: string, message = '') => ({ status: { conditions: [{ type: 'Ready', status, message }] } });
+const losses: [reason: string, state: Partial<Node> | undefined][] = [
+  ['NodeDeleted', undefined],
+  ['NodeShutdown', withReady('False', 'node is shutting down')],
+  ['NodeShutdown', { spec: { taints: [{ key: 'node.cloudprovider.kubernetes.io/shutdown', effect: 'NoSchedule' }] } }],
+  ['NodeUnreachable', withReady('Unknown')],
+];
+
+/** A job whose worker 1 runs on the node `spot`. */
+function onSpotNode(maxRestarts: number) {
+  const cluster = runningCluster({ failurePolicy: { maxRestarts } });
+  const store = new Store<Node>();
+  cluster.nodes = { availability: 'served', store };
+  for (const [index, name] of ['steady', 'spot'].entries()) {
+    store.put({ metadata: { name, resourceVersion: '1' } });
+    cluster.pod(`vgg-w${index}-a1`).spec.nodeName = name;
+  }
+  const lose = (state: Partial<Node> | undefined) => {
+    const metadata = { name: 'spot', resourceVersion: '2' };
+    if (state === undefined) store.remove({ metadata });
+    else store.put({ ...state, metadata });
+    cluster.reconcile();
+  };
+  const fallSilent = (seconds: number) => {
+    const lostPeer = { rank: 1, message: 'rank 1 is gone' };
+    cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 1, totalSteps: 3, engine: 'wasm', lostPeer };
+    for (let second = 0; second < seconds; second += 5, cluster.nowMs += 5000) cluster.reconcile();
+  };
+  return { cluster, lose, fallSilent };
+}
+
+describe('a lost node', () => {
+  for (const [reason, state] of losses) {
+    it(`is named as ${reason} and not counted, whether the workers or Kubernetes notice it first`, () => {
+      for (const maxRestarts of [0, 1]) {
+        for (const silentSeconds of [0, 55]) {
+          const { cluster, lose, fallSilent } = onSpotNode(maxRestarts);
+          fallSilent(silentSeconds);
+          lose(state);
+          fallSilent(15);
+          completeRestart(cluster);
+          assert.partialDeepStrictEqual(cluster.status, {
+            attempt: 2,
+            restarts: { counted: 0, uncounted: 1 },
+            failures: [{ class: 'evicted', node: 'spot', reason }],
+          });
+          assert.match(conditionOf(cluster.status, 'Restarting')!.message, /node spot (was|is)/);
+          assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2']);
+        }
+      }
+    });
+  }
+
+  it('does not excuse a worker that hangs on a healthy node', () => {
+    const { cluster, fallSilent } = onSpotNode(0);
+    fallSilent(80);
+    assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+  });
+
+  it('keeps its workers while only its kubelet is unreachable', () => {
+    const { cluster, lose } = onSpotNode(0);
+    lose(withReady('Unknown'));
+    assert.deepEqual([cluster.status.phase, cluster.status.attempt], ['Running', 1]);
+  });
+});

@@ -1,0 +1,404 @@
+/**
+ * Faults and edits while another job waits. The scenarios run concurrently, each with its own namespace, queue and
+ * nodes. The operator and Kueue are killed once in the middle.
+ */
+import assert from 'node:assert/strict';
+import type { ChildProcess } from 'node:child_process';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout } from 'node:timers/promises';
+import { resource } from '@hayate/crds/trainingjob.ts';
+import type { Pod } from '@hayate/operator/kube/core.ts';
+import { hasQuota, kueueResources, trueCondition, type Workload } from '@hayate/operator/kube/kueue.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
+import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { apply, client, kubectl, run } from '../kubernetes.ts';
+import { files, gpuJob, respawn, spawnOperator, stop, until } from './control-plane.ts';
+import { reflectorOf } from './fake-nodes.ts';
+import { jobs, nodes } from './fixture.ts';
+import { apiVersion, installKueue, spawnKueue } from './kueue.ts';
+
+const gpu = 'nvidia.com/gpu';
+const queueLabel = 'kueue.x-k8s.io/queue-name';
+const workloads = reflectorOf<Workload>(kueueResources.workloads);
+/** Keys of the jobs that have ever had quota. */
+const admitted = new Set<string>();
+
+const setStatus = (object: string, status: object) =>
+  kubectl('patch', object, '--subresource=status', '--type=merge', `--patch=${JSON.stringify({ status })}`);
+
+interface QueueOptions {
+  nodes: number;
+  quota: number;
+  hasTopology?: boolean;
+  spec?: object;
+}
+
+/** A namespace, a queue and nodes of 8 GPUs, all with the same name. */
+class Tenant {
+  readonly name: string;
+
+  constructor(name: string) {
+    this.name = name;
+  }
+
+  async create({ nodes: count, quota, hasTopology, spec }: QueueOptions): Promise<void> {
+    const { name } = this;
+    const flavor = { nodeLabels: { pool: name }, ...(hasTopology && { topologyName: 'hosts' }) };
+    const flavors = [{ name, resources: [{ name: gpu, nominalQuota: quota }] }];
+    const queue = {
+      namespaceSelector: {},
+      queueingStrategy: 'StrictFIFO',
+      preemption: { withinClusterQueue: 'LowerPriority' },
+      resourceGroups: [{ coveredResources: [gpu], flavors }],
+      ...spec,
+    };
+    await apply(
+      { apiVersion: 'v1', kind: 'Namespace', metadata: { name } },
+      ...Array.from({ length: count }, (_, index) => nodes.manifest(`fake-${name}-${index}`, { pool: name })),
+      { apiVersion, kind: 'ResourceFlavor', metadata: { name }, spec: flavor },
+      { apiVersion, kind: 'ClusterQueue', metadata: { name }, spec: queue },
+      { apiVersion, kind: 'LocalQueue', metadata: { name, namespace: name }, spec: { clusterQueue: name } },
+    );
+  }
+
+  manifest(job: string, gpusPerWorker = 8, spec: object = {}, labels = {}) {
+    const workers = { replicas: 2, processesPerWorker: gpusPerWorker, resourceName: gpu };
+    const training = { program: { builtin: 'mnist' }, globalBatchSize: 48, steps: 1_000_000 };
+    const metadata = { name: job, namespace: this.name, labels: { [queueLabel]: this.name, ...labels } };
+    const failurePolicy = { backoff: { initialSeconds: 0.1, maxSeconds: 0.2 } };
+    return { ...gpuJob(job, 2, { workers, training, failurePolicy, ...spec }), metadata };
+  }
+
+  submit = (...args: Parameters<Tenant['manifest']>) => client.create(resource, this.manifest(...args));
+  edit = (job: string, patch: object) => client.mergePatch(resource, this.name, job, patch);
+  status = (job = 'old') => jobs.store.get(`${this.name}/${job}`)?.status ?? {};
+  message = (type: 'Admitted' | 'Running', job = 'old') => conditionOf(this.status(job), type)?.message ?? '';
+  pods = (job = 'old') =>
+    nodes.pods.store.list().filter(({ metadata }) => metadata.namespace === this.name && metadata.name.startsWith(job));
+  worker = (index: number) => this.pods().findLast((pod) => indexOf(pod) === index)!;
+  workload = (job = 'old') =>
+    workloads.store.list().find(({ metadata }) => metadata.namespace === this.name && metadata.name.includes(job));
+  until = (what: string, holds: () => boolean) => until(`${what} in ${this.name}`, holds, 300);
+  untilRunning = (job: string, after = 0) =>
+    this.until(`${job} to run`, () => this.status(job).phase === 'Running' && this.status(job).attempt! > after);
+
+  /** Lets the job `old` run, and the job `young` of the same size wait behind it. */
+  async fill(gpusPerWorker = 8, spec: object = {}): Promise<void> {
+    await this.submit('old', gpusPerWorker, spec);
+    await this.untilRunning('old');
+    // Kueue orders by creation time, which has a resolution of one second.
+    await setTimeout(1000);
+    await this.submit('young', gpusPerWorker);
+    await this.until('young to wait', () => /insufficient|topology/.test(this.message('Admitted', 'young')));
+  }
+
+  /** Fails worker 1 of `old`, and waits until the job runs again. Returns the node of that worker. */
+  async failWorker(exitCode: number): Promise<string> {
+    const [pod, { attempt }] = [this.worker(1), this.status()];
+    await nodes.terminate(pod, exitCode);
+    await this.untilRunning('old', attempt);
+    await this.until('the removal of old pods', () => this.pods().length === 2);
+    return pod.spec.nodeName!;
+  }
+
+  assertKeptPlace(): void {
+    assert.ok(!admitted.has(`${this.name}/young`), 'the younger job was admitted');
+  }
+
+  assertAvoids(node: string): void {
+    assert.ok(this.pods().every(({ spec }) => spec.nodeName !== node));
+  }
+}
+
+/** `prepare` runs undisturbed. The function that it returns runs while the operator and Kueue are restarted. */
+type Scenario = (tenant: Tenant) => Promise<() => Promise<void>>;
+
+const replacesNode =
+  (queueingStrategy: string): Scenario =>
+  async (tenant) => {
+    await tenant.create({ nodes: 3, quota: 16, hasTopology: true, spec: { queueingStrategy } });
+    await tenant.fill();
+    return async () => {
+      tenant.assertAvoids(await tenant.failWorker(18));
+      assert.ok(
+        tenant.pods().some(({ metadata }) => metadata.name === 'old-w0-a1'),
+        'the survivor was replaced',
+      );
+      assert.equal(tenant.status().restarts?.counted, 1);
+      tenant.assertKeptPlace();
+    };
+  };
+
+const hasNoSpare =
+  (queueingStrategy: string): Scenario =>
+  async (tenant) => {
+    await tenant.create({ nodes: 2, quota: 16, hasTopology: true, spec: { queueingStrategy } });
+    await tenant.fill();
+    return async () => {
+      const faulty = await tenant.failWorker(18);
+      tenant.assertKeptPlace();
+      if (queueingStrategy !== 'StrictFIFO') return;
+      await nodes.terminate(tenant.pods().find(({ spec }) => spec.nodeName === faulty)!, 18);
+      await tenant.until('the wait for a node', () => /topology.* avoids fake-/.test(tenant.message('Admitted')));
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await tenant.untilRunning('old', 2);
+      tenant.assertAvoids(faulty);
+      tenant.assertKeptPlace();
+    };
+  };
+
+const scenarios: Record<string, Scenario> = {
+  'replaces a faulty node under StrictFIFO': replacesNode('StrictFIFO'),
+  'replaces a faulty node under BestEffortFIFO': replacesNode('BestEffortFIFO'),
+  'keeps its place without a spare node under StrictFIFO': hasNoSpare('StrictFIFO'),
+  'keeps its place without a spare node under BestEffortFIFO': hasNoSpare('BestEffortFIFO'),
+
+  async 'leaves a faulty node that Kueue would choose again'(tenant) {
+    await tenant.create({ nodes: 2, quota: 2, hasTopology: true });
+    await tenant.fill(1);
+    const faulty = tenant.worker(1).spec.nodeName!;
+    nodes.faults.set(faulty, 18);
+    await nodes.terminate(tenant.worker(1), 18);
+    return async () => {
+      await tenant.untilRunning('old', 1);
+      await tenant.until('the removal of old pods', () => tenant.pods().length === 2);
+      tenant.assertAvoids(faulty);
+      tenant.assertKeptPlace();
+    };
+  },
+
+  async 'leaves a node that has lost a GPU'(tenant) {
+    await tenant.create({ nodes: 4, quota: 16, hasTopology: true });
+    await tenant.fill(8, { limits: { startupSeconds: 30 } });
+    const node = tenant.worker(1).spec.nodeName!;
+    await setStatus(`node/${node}`, { allocatable: { [gpu]: '7' } });
+    return async () => {
+      tenant.assertAvoids(await tenant.failWorker(134));
+      const { restarts, failures } = tenant.status();
+      assert.equal(restarts?.counted, 1);
+      assert.match(failures!.find((each) => each.node === node)!.message, /cannot take the pod.*Insufficient/);
+      tenant.assertKeptPlace();
+    };
+  },
+
+  async 'keeps running if its queue label has a typo'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    await tenant.fill();
+    return async () => {
+      await tenant.edit('old', { metadata: { labels: { [queueLabel]: 'typo' } } });
+      await tenant.until('the note', () => tenant.message('Admitted').includes('queue typo has no effect'));
+      await tenant.edit('old', { metadata: { labels: { [queueLabel]: tenant.name } } });
+      await tenant.until('the end of the note', () => !tenant.message('Admitted').includes('typo'));
+      assert.partialDeepStrictEqual(tenant.status(), { phase: 'Running', attempt: 1 });
+      tenant.assertKeptPlace();
+    };
+  },
+
+  async 'passes its admission check again after a change of size'(tenant) {
+    const check = { apiVersion, kind: 'AdmissionCheck', metadata: { name: 'capacity' } };
+    await apply({ ...check, spec: { controllerName: 'example.com/capacity' } });
+    const lastTransitionTime = new Date().toISOString();
+    const conditions = [{ type: 'Active', status: 'True', reason: 'Active', message: '', lastTransitionTime }];
+    await setStatus('admissioncheck/capacity', { conditions });
+    const admissionChecksStrategy = { admissionChecks: [{ name: 'capacity' }] };
+    await tenant.create({ nodes: 3, quota: 3, spec: { admissionChecksStrategy } });
+    const approve = async () => {
+      await tenant.until('the check', () => /capacity is Pending/.test(tenant.message('Admitted')));
+      const admissionChecks = [{ name: 'capacity', state: 'Ready', message: '', lastTransitionTime }];
+      const { name } = tenant.workload()!.metadata;
+      const write = () =>
+        client.patchStatus(kueueResources.workloads, tenant.name, name, { status: { admissionChecks } });
+      await until("Kueue's webhook", () =>
+        write().then(
+          () => true,
+          () => false,
+        ),
+      );
+    };
+    await tenant.submit('old', 1);
+    await approve();
+    await tenant.untilRunning('old');
+    return async () => {
+      await tenant.edit('old', { spec: { suspend: true } });
+      await tenant.until('the release', () => !hasQuota(tenant.workload()!));
+      // The controller of ProvisioningRequests deletes the old one only for this condition.
+      assert.ok(trueCondition(tenant.workload()!, 'Evicted'));
+      await tenant.edit('old', { spec: { suspend: false, workers: { replicas: 3 } } });
+      await tenant.until('the reservation', () => hasQuota(tenant.workload()!));
+      assert.partialDeepStrictEqual(tenant.workload(), {
+        status: { admission: { podSetAssignments: [{ count: 3 }] } },
+      });
+      await approve();
+      await tenant.untilRunning('old', 1);
+    };
+  },
+
+  async 'is booked with its GPUs despite a LimitRange'(tenant) {
+    await tenant.create({ nodes: 2, quota: 8 });
+    const limits = [{ type: 'Container', default: { [gpu]: 0 }, defaultRequest: { [gpu]: 0 } }];
+    await apply({
+      apiVersion: 'v1',
+      kind: 'LimitRange',
+      metadata: { name: 'none', namespace: tenant.name },
+      spec: { limits },
+    });
+    return async () => {
+      await tenant.submit('young');
+      await tenant.until('the verdict', () => /insufficient quota/.test(tenant.message('Admitted', 'young')));
+      tenant.assertKeptPlace();
+    };
+  },
+
+  async 'frees its quota only with its GPUs when it fails'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    await tenant.fill(8, { failurePolicy: { maxRestarts: 0 }, cleanup: { pods: 'None' } });
+    return async () => {
+      const node = tenant.worker(0).spec.nodeName!;
+      nodes.stopped.add(node);
+      await nodes.terminate(tenant.worker(1), 1);
+      await tenant.until('the deletion', () => tenant.worker(0).metadata.deletionTimestamp !== undefined);
+      tenant.assertKeptPlace();
+      nodes.stopped.delete(node);
+      await nodes.terminate(tenant.worker(0), 143);
+      await tenant.untilRunning('young');
+      assert.equal(tenant.worker(1).status?.phase, 'Failed');
+    };
+  },
+
+  async "is ready for Kueue's waitForPodsReady while its workers start"(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    for (const index of [0, 1]) nodes.unready.add(`fake-${tenant.name}-${index}`);
+    return async () => {
+      await tenant.submit('old');
+      await tenant.until('PodsReady', () => !!tenant.workload() && !!trueCondition(tenant.workload()!, 'PodsReady'));
+      assert.equal(tenant.status().workers?.ready, 0);
+    };
+  },
+
+  async 'fails if it keeps filling the disk'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    await tenant.fill(8, { failurePolicy: { maxRestarts: 2, backoff: { initialSeconds: 0.1, maxSeconds: 0.2 } } });
+    const message = 'The node was low on resource: ephemeral-storage. Container worker was using 90Gi, request is 0';
+    const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet', message }];
+    return async () => {
+      for (let attempt = 1; attempt <= 4; attempt++) {
+        await tenant.untilRunning('old', attempt - 1);
+        tenant.assertKeptPlace();
+        const pod: Pod = tenant.worker(1);
+        await nodes.terminate({ ...pod, status: { ...pod.status, conditions } }, 137);
+      }
+      await tenant.untilRunning('young');
+      assert.match(tenant.message('Running'), /requests\.ephemeral-storage.*maxRestarts \(2\) is reached/);
+    };
+  },
+
+  async 'succeeds if it is preempted during its export'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    await tenant.fill();
+    await nodes.terminate(tenant.worker(1), 0);
+    return async () => {
+      await tenant.submit('urgent', 8, {}, { 'kueue.x-k8s.io/priority-class': 'urgent' });
+      await tenant.until('the preemption', () => tenant.message('Admitted').includes('Preempted'));
+      await nodes.terminate(tenant.worker(0), 0);
+      await tenant.untilRunning('urgent');
+      assert.partialDeepStrictEqual(tenant.status(), { phase: 'Succeeded', attempt: 1 });
+    };
+  },
+
+  async 'names a deleted node, and does not count it'(tenant) {
+    await tenant.create({ nodes: 3, quota: 16, hasTopology: true });
+    await tenant.fill(8, { failurePolicy: { maxRestarts: 0 } });
+    return async () => {
+      const node = tenant.worker(1).spec.nodeName!;
+      nodes.stopped.add(node);
+      await kubectl('delete', 'node', node);
+      await tenant.untilRunning('old', 1);
+      assert.equal(tenant.status().failures?.at(-1)?.message, `node ${node} was deleted`);
+      tenant.assertKeptPlace();
+    };
+  },
+
+  async 'is healthy for Helm while it runs, and failed after it has failed'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    const chart = path.join(files, 'job-chart');
+    mkdirSync(path.join(chart, 'templates'), { recursive: true });
+    writeFileSync(path.join(chart, 'Chart.yaml'), 'apiVersion: v2\nname: job\nversion: 1.0.0\n');
+    writeFileSync(path.join(chart, 'templates/job.yaml'), JSON.stringify(tenant.manifest('old')));
+    const upgrade = (timeout: string) =>
+      run('helm', ['upgrade', '--install', 'job', chart, '--namespace', tenant.name, '--wait', '--timeout', timeout]);
+    await upgrade('100s');
+    await tenant.untilRunning('old');
+    return async () => {
+      await upgrade('100s');
+      await nodes.terminate(tenant.worker(1), 2);
+      await tenant.until('the failure', () => tenant.status().phase === 'Failed');
+      await assert.rejects(upgrade('20s'), /status: Failed/);
+    };
+  },
+};
+
+describe('a job in a busy queue', () => {
+  const errors = new Map<string, unknown>();
+  let operator: ChildProcess;
+  let kueue: ChildProcess;
+
+  /** Returns undefined if a step of the scenario fails, and keeps the error for its test. */
+  async function attempt<T>(title: string, tenant: Tenant, step: (() => Promise<T>) | undefined) {
+    try {
+      return await step?.();
+    } catch (error) {
+      errors.set(title, error);
+      console.error(
+        title,
+        JSON.stringify([tenant.status(), tenant.workload()?.status, tenant.pods().map(({ status }) => status)]),
+      );
+      return undefined;
+    }
+  }
+
+  before(async () => {
+    await installKueue();
+    [operator, kueue] = await Promise.all([spawnOperator('auto'), spawnKueue()]);
+    workloads.onChange(({ object }) => {
+      if (hasQuota(object)) admitted.add(`${object.metadata.namespace}/${object.metadata.ownerReferences?.[0]?.name}`);
+    });
+    for (const reflector of [jobs, workloads]) reflector.start();
+    await apply(
+      {
+        apiVersion,
+        kind: 'Topology',
+        metadata: { name: 'hosts' },
+        spec: { levels: [{ nodeLabel: 'kubernetes.io/hostname' }] },
+      },
+      { apiVersion, kind: 'WorkloadPriorityClass', metadata: { name: 'urgent' }, value: 100 },
+    );
+    const prepared = await Promise.all(
+      Object.entries(scenarios).map(async ([title, prepare], index) => {
+        const tenant = new Tenant(`t${index}`);
+        return { title, tenant, disturb: await attempt(title, tenant, () => prepare(tenant)) };
+      }),
+    );
+    await stop(kueue);
+    const restart = async () => {
+      kueue = await spawnKueue();
+      const delayMs = Math.round(2000 * Math.random());
+      console.log(`      the operator restarts ${delayMs} ms after Kueue`);
+      await setTimeout(delayMs);
+      operator = await respawn(operator);
+    };
+    await Promise.all([restart(), ...prepared.map(({ title, tenant, disturb }) => attempt(title, tenant, disturb))]);
+
+    await stop(operator);
+    const command = /^kubectl (delete pods,workloads.*)$/m.exec(readFileSync('docs/guides/install.md', 'utf8'))![1]!;
+    nodes.stopped.clear();
+    await kubectl(...command.split(' '), '--wait=false');
+    await until('the release of all quota', () => workloads.store.list().length === 0);
+    await kubectl('delete', 'trainingjobs', '--all', '--all-namespaces', '--wait=false');
+    await kubectl('delete', 'pods', '--all', '--all-namespaces', '--force', '--wait=false');
+    await kubectl('delete', 'nodes', '--selector=pool!=fake', '--wait=false');
+  });
+  after(() => Promise.all([stop(operator), stop(kueue), workloads.close()]));
+
+  for (const title of Object.keys(scenarios)) it(title, () => assert.ifError(errors.get(title)));
+});
