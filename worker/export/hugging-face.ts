@@ -113,7 +113,7 @@ export async function huggingFaceFormat(
 async function otherWeights({ source, config }: PretrainedInfo): Promise<ModelTensor[]> {
   if (source === undefined || !multimodalModels.has(config['model_type'])) return [];
   try {
-    return (await openStateDict(source, undefined, true)).filter(({ name }) => !isTextWeight(name));
+    return (await openStateDict(source)).filter(({ name }) => !isTextWeight(name));
   } catch (cause) {
     const problem = `the export copies the vision weights of ${source.name}, but ${(cause as Error).message}`;
     throw new StorageError('failed', `${problem}; export where that model is available`, cause);
