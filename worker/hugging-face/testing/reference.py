@@ -113,6 +113,7 @@ def load_export(case, export):
 
 
 def compare_all(cases, folder):
+    torch.set_num_threads(1)
     for at, case in enumerate(json.loads(cases)):
         base, merged = load(case["model"])[0], load_export({}, f"{folder}/{at}-merged")
         assert type(merged) is type(base)
@@ -171,6 +172,8 @@ def tiny_models():
     partial = {"rope_theta": 20.0, "partial_rotary_factor": 0.5}
     delta = {"linear_key_head_dim": 4, "linear_value_head_dim": 3, "linear_num_key_heads": 2, "linear_num_value_heads": 4}
     qwen = text | delta | {"head_dim": 8, "full_attention_interval": 2, "max_position_embeddings": 512}
+    # Some outputs of such small heads are nearly 0, and normalizing them would amplify rounding errors.
+    qwen["rms_norm_eps"] = 1e-3
     qwen["rope_parameters"] = partial | {"mrope_section": [1, 1, 0], "mrope_interleaved": True}
     vision = {"hidden_size": 8, "intermediate_size": 4, "num_hidden_layers": 1, "num_attention_heads": 2, "patch_size": 2}
     qwen_vision = vision | {"out_hidden_size": 8, "num_position_embeddings": 4, "spatial_merge_size": 1}
