@@ -34,13 +34,13 @@ await createCheckpointVolume();
 const chart = [`oci://${previousRegistry}/charts/hayate`, '--plain-http'];
 await run('helm', ['install', 'hayate', ...chart, '--namespace', operatorNamespace, '--wait']);
 
-/** Takes a second per step until the file `hurry` is on the checkpoint volume, so that no job ends too early. */
+/** Takes a second per step until the file `hurry` is on the volume of rank 0, so that no job ends too early. */
 const paced = `import { existsSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import small from './small.ts';
 export default { ...small, async *data(context) {
   for await (const batch of small.data(context)) {
-    if (!existsSync('/volume/hurry')) await setTimeout(1000);
+    if (context.rank === 0 && !existsSync('/volume/hurry')) await setTimeout(1000);
     yield batch;
   }
 } };`;
