@@ -30,7 +30,7 @@ export interface XlaAddon {
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;
-  /** See xla/addon/crash_report.h. */
+  /** From now on, a fatal signal writes its stack trace to the termination log and to stderr before it kills. */
   reportCrashes(terminationLog: string, rank: number): void;
 }
 

@@ -97,6 +97,7 @@ struct Exports {
 
 void AddClientCalls(const Exports& exports);
 void AddAllReduceCalls(const Exports& exports);
+void AddCrashCalls(const Exports& exports);
 void AddCudaLibraryCalls(const Exports& exports);
 
 }  // namespace hayate

@@ -1,5 +1,4 @@
 // Implements XlaAddon of install/xla/addon-api.ts.
-#include "crash_report.h"
 #include "dynamic_library.h"
 #include "environment.h"
 #include "exit_guard.h"
@@ -63,13 +62,13 @@ Napi::Object InitModule(Napi::Env env, Napi::Object object) {
   env.AddCleanupHook([] { ExitGuard::InstallHandler(); });
   const Exports exports{object};
   exports.Add("prepareExit", [](Call) { ExitGuard::InstallHandler(); });
-  exports.Add("reportCrashes", [](Call call) { ReportCrashes(call.text(0), call.integer(1)); });
   exports.Add("setEnvironment", [](Call call) { SetEnvironment(call.text(0), call.text(1)); });
   exports.Add("loadLibrary", [](Call call) { const DynamicLibrary library(call.text(0), "a CUDA library"); });
   exports.Add("loadPlugin",
               [](Call call) { return LoadPjrtApi(call.text(0), call.flag(1))->pjrt_api_version.minor_version; });
   exports.Add("open", [](Call call) { return OpenClient(call); });
   exports.Add("compileDeviceless", [](Call call) { return CompileDeviceless(call); });
+  AddCrashCalls(exports);
   AddDriverCalls(exports);
   AddCudaLibraryCalls(exports);
   return object;

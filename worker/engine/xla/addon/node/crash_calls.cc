@@ -1,7 +1,6 @@
+// Implements reportCrashes of install/xla/addon-api.ts.
 // The signal handler allocates nothing, since the heap may be corrupt. Unwinding and symbol lookup are not
 // async-signal-safe, and may hang or crash. So the message is saved before each frame, and an alarm ends the process.
-#include "crash_report.h"
-
 #include <dlfcn.h>
 #include <execinfo.h>
 #include <fcntl.h>
@@ -11,8 +10,8 @@
 #include <algorithm>
 #include <atomic>
 #include <charconv>
-#include <cstdint>
-#include <string_view>
+
+#include "node/call.h"
 
 namespace hayate {
 namespace {
@@ -108,8 +107,6 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   if (info->si_code <= 0) _exit(128 + number);
 }
 
-}  // namespace
-
 void ReportCrashes(const std::string& termination_log, int rank) {
   crash.file = new std::string(termination_log);
   crash.rank = new std::string(std::to_string(rank));
@@ -122,6 +119,12 @@ void ReportCrashes(const std::string& termination_log, int rank) {
   action.sa_sigaction = OnCrash;
   action.sa_flags = SA_SIGINFO | SA_NODEFER | SA_ONSTACK;
   for (const auto& [number, name] : kSignals) sigaction(number, &action, nullptr);
+}
+
+}  // namespace
+
+void AddCrashCalls(const Exports& exports) {
+  exports.Add("reportCrashes", [](Call call) { ReportCrashes(call.text(0), call.integer(1)); });
 }
 
 }  // namespace hayate
