@@ -362,4 +362,12 @@ describe('Chats and completions', () => {
     const loop = '{% for n in [1, 2] %}{% if n == 1 %}{% set a = n %}{% endif %}{{ a }}{% endfor %}';
     assert.equal(compileJinja(`${loop}a\r\n{{ [1, 2, 3] | reject('in', [2]) | join }}`)({}), '1a\n13');
   });
+
+  it("write values like Python's str, as Qwen3.5 does with arguments and SmolLM3 with tools", () => {
+    const values = [true, null, 0.5, 'a\n', { type: ['integer', false], "it's": `"é'\\\n`, more: {} }];
+    assert.equal(
+      compileJinja('{% for each in values %}{{ each | string }}|{% endfor %}')({ values }),
+      `True|None|0.5|a\n|{'type': ['integer', False], "it's": '"é\\'\\\\\\n', 'more': {}}|`,
+    );
+  });
 });

@@ -91,14 +91,25 @@ class BoundedInterpreter extends Interpreter {
       if (!serialized.has(operand)) serialized.set(operand, super.applyFilter(operand, filter, environment));
       return serialized.get(operand)!;
     }
+    if (filter.value === 'string' && !/String|Undefined/.test(operand.type)) return convert(this.#repr(operand));
     // The library lacks this filter, which Qwen3-Coder's template has.
     if (filter.callee?.value !== 'reject' || filter.args?.[0]?.value !== 'in')
       return super.applyFilter(operand, filter, environment);
     const excluded = new Set((this.evaluate(filter.args[1], environment).value as Value[]).map(({ value }) => value));
-    return like(
-      operand,
-      (operand.value as Value[]).filter(({ value }) => !excluded.has(value)),
-    );
+    const kept = (operand.value as Value[]).filter(({ value }) => !excluded.has(value));
+    return like(operand, kept);
+  }
+
+  /** Like Python's, in which Qwen3.5 writes arguments and SmolLM3 tools. The library gives JSON or an error. */
+  #repr({ value }: { value?: unknown }): string {
+    this.count();
+    if (Array.isArray(value)) return `[${value.map((each) => this.#repr(each)).join(', ')}]`;
+    const entry = ([key, each]: [string, Value]) => `${this.#repr(convert(key))}: ${this.#repr(each)}`;
+    if (value instanceof Map) return `{${Array.from(value, entry).join(', ')}}`;
+    if (typeof value === 'number') return String(value);
+    if (typeof value !== 'string') return value === true ? 'True' : value === false ? 'False' : 'None';
+    const escaped = JSON.stringify(value).slice(1, -1).replaceAll('\\"', '"');
+    return value.includes("'") && !value.includes('"') ? `"${escaped}"` : `'${escaped.replaceAll("'", "\\'")}'`;
   }
 
   /** The library ignores the argument of `strip`, `lstrip` and `rstrip`, and removes all white space. */
