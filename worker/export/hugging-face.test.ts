@@ -140,6 +140,15 @@ describe('a merged export', function () {
     );
   });
 
+  it('of a text model reads the keys that it had in its multimodal model', async () => {
+    await rewritten('qwen3_5_text', (key) => [key.replace(/^model/, 'model.language_model')]);
+    await merge(join(folder, 'base'));
+    assert.deepEqual(
+      await readSafetensors(join(folder, 'merged/model.safetensors')),
+      await readSafetensors(fixture('qwen3_5_text/model.safetensors')),
+    );
+  });
+
   it('of a multimodal model says that it needs the base model, which an adapter does not', async () => {
     await rewritten('mistral3', (key) => [key]);
     const model = await untrained(join(folder, 'base'));

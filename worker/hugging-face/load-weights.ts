@@ -10,7 +10,7 @@ import { readShards, readWeights, shardNamesOf } from '../model-files/read-weigh
 import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
 import type { PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
 import { isCausal, modelError, parseJson, quantizedError } from './config.ts';
-import { isTextWeight, multimodalModels, textConfig } from './multimodal.ts';
+import { isTextWeight, multimodalModels, textBackbone, textConfig } from './multimodal.ts';
 
 /** Constants that older versions of transformers saved with the weights. */
 const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
@@ -107,8 +107,9 @@ export async function matchStateDict(
   const byKey = new Map(
     stateDict.map((each) => [each.name.replace(/gamma$/, 'weight').replace(/beta$/, 'bias'), each]),
   );
-  // The keys of a base model, such as GPT2Model, lack the first component.
-  const find = (key: string) => byKey.get(key) ?? byKey.get(key.slice(key.indexOf('.') + 1));
+  // The keys of a base model, such as GPT2Model, lack the first component. Those of Qwen3.5's text model may have more.
+  const find = (key: string) =>
+    byKey.get(key) ?? byKey.get(key.slice(key.indexOf('.') + 1)) ?? byKey.get(key.replace(/^model\b/, textBackbone));
   const unused = new Set(stateDict.filter(({ name }) => !buffers.test(name)));
   const sources = new Map<string, SourceTensor>();
   const mapped = new Set(mappings.map(({ name }) => name));
