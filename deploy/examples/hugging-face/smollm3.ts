@@ -13,7 +13,6 @@ export default defineArchitecture({
     use_sliding_window: z.literal(false).optional(),
   }),
   unusedSettings: /^(layer_types|max_window_layers|no_rope_layer_interval|pretraining_tp)$/,
-  loraTargets: ['q_proj', 'v_proj'],
   build: (nn, config, task) =>
     decoder(nn, config, task, {
       // Despite its name, no_rope_layers is 1 for the layers that have rotary embeddings.

@@ -23,8 +23,8 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   config: Schema;
   /** Settings that the supported classes of transformers do not read either. */
   unusedSettings?: RegExp;
-  /** The default of `lora.targetModules`. */
-  loraTargets: readonly string[];
+  /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
+  loraTargets?: readonly string[];
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
   savedKey?: (name: string) => string;
   /** Connects the inputs to the logits. Only weights that `nn` creates are loaded and exported. */
@@ -44,7 +44,7 @@ const architectureSchema = options({
   // Not instanceof: a program may bring its own copy of zod.
   config: matching((value) => isRecord(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),
-  loraTargets: z.array(z.string()),
+  loraTargets: z.array(z.string()).optional(),
   savedKey: callable('must be a function').optional(),
   build: callable('must be a function: (nn, config, task) => decoder(nn, config, task)'),
 });
@@ -59,7 +59,6 @@ const architectureSchema = options({
  *   modelType: 'my_llama',
  *   classes: { languageModel: 'MyLlamaForCausalLM' },
  *   config: decoderConfig,
- *   loraTargets: ['q_proj', 'v_proj'],
  *   build: (nn, config, task) => decoder(nn, config, task),
  * });
  */

@@ -44,7 +44,6 @@ defineArchitecture({
   modelType: 'gemma3_text',
   classes: { languageModel: 'Gemma3ForCausalLM' },
   config: gemmaConfig.refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
 
   build(nn, config, task) {
     const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };

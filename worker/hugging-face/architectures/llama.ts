@@ -12,7 +12,6 @@ defineArchitecture({
   classes: { languageModel: 'LlamaForCausalLM' },
   config: decoderConfig.extend({ mlp_bias: z.boolean().default(false), rope_interleaved: only(false) }),
   unusedSettings: /^(is_llama_config|pretraining_tp)$/,
-  loraTargets: ['q_proj', 'v_proj'],
   build: (nn, config, task) =>
     decoder(nn, config, task, { mlp: (path) => gatedMlp(nn, config, `${path}.mlp`, { useBias: config.mlp_bias }) }),
 });
@@ -25,21 +24,23 @@ const mistralConfig = decoderConfig.extend({
 });
 
 /** Mistral (Jiang et al., 2023): Llama with a sliding window in every layer. */
-defineArchitecture({
+const mistral = defineArchitecture({
   modelType: 'mistral',
   classes: { languageModel: 'MistralForCausalLM' },
   config: mistralConfig,
   unusedSettings: /^pretraining_tp$/,
-  loraTargets: ['q_proj', 'v_proj'],
 
   build(nn, config, task) {
-    const options = { useBias: false, slidingWindow: config.sliding_window ?? undefined };
+    const { llama_4_scaling_beta: beta, original_max_position_embeddings: period } = ropeOfConfig(config);
+    const temperature = beta ? { beta, period: period ?? config.max_position_embeddings } : undefined;
+    const options = { useBias: false, slidingWindow: config.sliding_window ?? undefined, temperature };
     return decoder(nn, config, task, { attention: (path) => selfAttention(nn, config, `${path}.self_attn`, options) });
   },
 });
 
 /** Ministral 3 (Mistral AI, 2025): Mistral with queries that grow beyond the length of pretraining. */
 defineArchitecture({
+  ...mistral,
   modelType: 'ministral3',
   classes: { languageModel: 'Ministral3ForCausalLM' },
   config: mistralConfig.extend({
@@ -48,7 +49,7 @@ defineArchitecture({
     head_dim: shape.head_dim.unwrap().default(128),
     max_position_embeddings: size.default(262_144),
     rms_norm_eps: positive.default(1e-5),
-    sliding_window: size.optional(),
+    sliding_window: size.nullable().default(null),
     rope_parameters: extendedRopeParameters.prefault({
       rope_type: 'yarn',
       rope_theta: 1_000_000,
@@ -58,14 +59,6 @@ defineArchitecture({
       llama_4_scaling_beta: 0.1,
     }),
   }),
-  loraTargets: ['q_proj', 'v_proj'],
-
-  build(nn, config, task) {
-    const { llama_4_scaling_beta: beta, original_max_position_embeddings: period } = ropeOfConfig(config);
-    const temperature = beta ? { beta, period: period ?? config.max_position_embeddings } : undefined;
-    const options = { useBias: false, slidingWindow: config.sliding_window, temperature };
-    return decoder(nn, config, task, { attention: (path) => selfAttention(nn, config, `${path}.self_attn`, options) });
-  },
 });
 
 /** Phi-3 and Phi-4 (Abdin et al., 2024): Mistral with fused projections, and perhaps partial rotary embeddings. */

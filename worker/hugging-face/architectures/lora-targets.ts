@@ -35,7 +35,7 @@ export class LoraTargets {
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
   readonly #refusals: string[] = [];
 
-  constructor(config: z.output<typeof loraConfig>, defaultTargets: readonly string[]) {
+  constructor(config: z.output<typeof loraConfig>, defaultTargets: readonly string[] = ['q_proj', 'v_proj']) {
     const { rank, alpha = rank, dropout, targetModules = defaultTargets, modulesToSave = [] } = config;
     this.options = { rank, alpha, dropout };
     this.#targets = [targetModules].flat();

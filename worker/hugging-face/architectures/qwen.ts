@@ -31,7 +31,6 @@ defineArchitecture({
   modelType: 'qwen2',
   classes: { languageModel: 'Qwen2ForCausalLM' },
   config: qwenConfig.refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
   build: (nn, config, task) =>
     decoder(nn, config, task, {
       attention: (path, layer) =>
@@ -48,7 +47,6 @@ defineArchitecture({
   modelType: 'qwen3',
   classes: { languageModel: 'Qwen3ForCausalLM' },
   config: qwenConfig.extend({ head_dim: shape.head_dim.unwrap().default(128) }).refine(...oneTypePerLayer),
-  loraTargets: ['q_proj', 'v_proj'],
   build: (nn, config, task) =>
     decoder(nn, config, task, {
       attention: (path, layer) =>

@@ -27,7 +27,6 @@ defineArchitecture({
     qkv_bias: only(true),
   }),
   unusedSettings: /^(encoder_stride|pooler_\w+)$/,
-  loraTargets: ['q_proj', 'v_proj'],
   // transformers 5 renamed the modules, but still reads and writes the old keys.
   savedKey: (name) => Object.entries(savedNames).reduce((key, [module, saved]) => key.replace(module, saved), name),
 
