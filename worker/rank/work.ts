@@ -427,7 +427,7 @@ export async function train(
   shards: ShardGroup | undefined,
 ): Promise<TrainResult> {
   const { state, outcome, isFinished } = agreed;
-  // A rank of a sharded job can neither finish an update alone nor hold the whole state, so recovery uses the checkpoint.
+  // A sharded rank can neither finish an update alone nor hold the whole state, so recovery uses the checkpoint.
   if (agreed.built.sharding === 'None' && snapshots && !isFinished) compute.keepSnapshots(snapshots.bufferFor(state));
   const { loss, memory = { measuredPeakBytes: 0 } } = outcome?.final ?? {};
   const finished: Finished = isFinished
