@@ -81,7 +81,7 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const cuts: Cut[] = [];
   let cost = 0;
   for (const node of forward.slice(0, Math.max(0, forward.findLastIndex(isContraction)))) {
-    if (node.chunk !== undefined) break;
+    if (node.chunk !== undefined || node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
     cost += nodeCost(graph, node);
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
     const produced = node.outputs.filter((id) => activations.has(id) && lastReader.has(id));
@@ -96,12 +96,11 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
 /** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
   const chosen = new Set<Node>();
-  const afterLoop = possible.find(({ after }, at) => after.id - (possible[at - 1]?.after.id ?? 0) > maxUncutNodes);
   for (let start = 0; ; ) {
     const ahead = possible.filter(({ cost }) => cost > start + 0.75 * segmentCost);
     const near = ahead.filter(({ cost }, at) => at === 0 || cost <= start + 1.5 * segmentCost);
     const [best] = near.toSorted((a, b) => a.liveBytes - b.liveBytes);
-    if (best === undefined || best.after.id >= (afterLoop?.after.id ?? Infinity)) return chosen;
+    if (best === undefined) return chosen;
     chosen.add(best.after);
     start = best.cost;
   }
