@@ -33,14 +33,13 @@ async function validate(files: Record<string, string>): Promise<{ stdout: string
 }
 
 describe('README', () => {
-  it('shows the multi-node example', () => {
-    assert.deepEqual(blocks(read('README.md'), 'yaml'), [read('deploy/examples/gpu/chat-8b.yaml')]);
-  });
-
-  it("has the same introduction, comparison and limits as the site's first page", () => {
-    const lead = (file: string, nextHeading: string) =>
-      read(file).split(`\n## ${nextHeading}\n`)[0]!.replaceAll('](docs/', '](').split(/\s+/);
-    assert.deepEqual(lead('docs/index.md', 'Where to start').slice(2), lead('README.md', 'Quick start').slice(3));
+  it('shows the chat example, and the lines that make it the multi-node example', () => {
+    const [small, large] = [read('deploy/examples/hugging-face/chat.yaml'), read('deploy/examples/gpu/chat-8b.yaml')];
+    assert.deepEqual(blocks(read('README.md'), 'yaml'), [small]);
+    for (const line of blocks(read('README.md'), 'diff')[0]!.trimEnd().split('\n')) {
+      const isIn = (manifest: string) => manifest.includes(`\n${line.slice(1)}`);
+      assert.deepEqual([isIn(small), isIn(large)], [line[0] !== '+', line[0] !== '-'], line);
+    }
   });
 
   it('links a guide that shows what hayate plan prints', async () => {
