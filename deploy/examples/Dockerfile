@@ -1,2 +1,2 @@
-FROM registry.example.com/ml/hayate-worker:0.2.0
+FROM registry.example.com/ml/hayate-worker:0.3.0
 COPY custom-program.ts .
