@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import type { Node } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
 import { conditionOf } from '../conditions.ts';
@@ -13,8 +14,8 @@ const losses: [reason: string, state: Partial<Node> | undefined][] = [
 ];
 
 /** A job whose worker 1 runs on the node `spot`. */
-function onSpotNode(maxRestarts: number) {
-  const cluster = runningCluster({ failurePolicy: { maxRestarts } });
+function onSpotNode(maxRestarts: number, restartStrategy = 'ReplaceFailed') {
+  const cluster = runningCluster({ failurePolicy: { maxRestarts, restartStrategy } });
   const store = new Store<Node>();
   cluster.nodes = { availability: 'served', store };
   for (const [index, name] of ['steady', 'spot'].entries()) {
@@ -53,6 +54,21 @@ describe('a lost node', () => {
           assert.match(conditionOf(cluster.status, 'Restarting')!.message, /node spot (was|is)/);
           assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2']);
         }
+      }
+    });
+
+    it(`is named as ${reason} and not counted if the other workers exit instead of waiting`, () => {
+      for (const maxRestarts of [0, 1]) {
+        const { cluster, lose } = onSpotNode(maxRestarts, 'Recreate');
+        cluster.terminate('vgg-w0-a1', exitCodes.peerLost);
+        for (let second = 0; second < 50; second += 5, cluster.nowMs += 5000) cluster.reconcile();
+        assert.equal(cluster.status.restarts?.counted, maxRestarts);
+        lose(state);
+        assert.partialDeepStrictEqual(cluster.status, {
+          restarts: { counted: 0, uncounted: 1 },
+          failures: [{ class: 'evicted', reason }],
+        });
+        assert.match(conditionOf(cluster.status, 'Restarting')!.message, /node spot (was|is)/);
       }
     });
   }

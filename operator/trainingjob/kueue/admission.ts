@@ -164,10 +164,8 @@ function withoutQueue(observed: Observed, plan: Plan, workload: Workload | undef
   if (conditionOf(plan.status, 'Admitted') === undefined) return plan;
   if (workload !== undefined) return { actions: [deletion(workload)], status: observed.status, events: [] };
   const conditions = plan.status.conditions!.filter(({ type }) => type !== 'Admitted');
-  return {
-    ...plan,
-    status: withConditions({ ...plan.status, conditions }, observed.identity.generation, observed.nowMs, []),
-  };
+  const status = withConditions({ ...plan.status, conditions }, observed.identity.generation, observed.nowMs, []);
+  return { ...plan, status };
 }
 
 function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {

@@ -148,12 +148,8 @@ export function cleanUp(observed: Observed, job: Job): Plan {
   });
   const { overdue: _, ...removal } = removePods(observed, job, toDelete);
   const conditions = (status.conditions ?? []).map((c) => ({ ...c, observedGeneration: job.generation }));
-  const settled = withConditions(
-    { ...status, observedGeneration: job.generation, conditions },
-    job.generation,
-    nowMs,
-    [],
-  );
+  const current = { ...status, observedGeneration: job.generation, conditions };
+  const settled = withConditions(current, job.generation, nowMs, []);
   const plan = {
     ...removal,
     status: withReady(withProgress(settled, observed), observed, job),
@@ -163,10 +159,7 @@ export function cleanUp(observed: Observed, job: Job): Plan {
   if (ttl === undefined) return plan;
   const leftMs = observed.timeLeft('ttl', ttl * 1000, Date.parse(status.completionTime ?? timestamp(nowMs)));
   if (leftMs > 0) return waking(plan, leftMs);
-  return {
-    ...plan,
-    actions: [{ kind: 'deleteJob', name: job.name, uid: job.uid }],
-  };
+  return { ...plan, actions: [{ kind: 'deleteJob', name: job.name, uid: job.uid }] };
 }
 
 function isUnfinished(pod: Pod, nowMs: number): boolean {

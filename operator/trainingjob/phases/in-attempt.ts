@@ -130,9 +130,8 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
   const silent = members.filter(({ state }) => state.kind === 'running').map(({ pod }) => pod);
   const isSilence = cause.class === 'unresponsive' || cause.class === 'peerLost';
   if (!isSilence || nodes === undefined || silent.length === 0) return endAttempt(observed, job, cause);
-  for (const pod of silent) {
-    const loss =
-      cause.class === 'peerLost' || pod.metadata.name === cause.pod ? lossOf(nodes, pod.spec.nodeName) : undefined;
+  for (const pod of silent.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
+    const loss = lossOf(nodes, pod.spec.nodeName);
     if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
   }
   const plan = endAttempt(observed, job, cause);

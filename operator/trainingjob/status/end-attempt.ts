@@ -1,5 +1,5 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { accepted, isTrue, normal, warning } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
@@ -10,7 +10,7 @@ import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
-import type { Termination } from '../restart.ts';
+import { attemptOf, capitalised, type Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
@@ -56,24 +56,27 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
 export const nodeVerdictMs = 60_000;
 
 /**
- * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of an unresponsive
- * worker then turns out to be lost, this names it as the cause, and takes back the count.
+ * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of a silent worker
+ * then turns out to be lost, this names it as the cause, and takes back the count.
  */
-export function withLostNodesExcused({ status, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
+export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
-  const failure = failures.find(
-    ({ class: kind, node, time }) =>
-      kind === 'unresponsive' && nowMs - Date.parse(time) < 5 * nodeVerdictMs && lossOf(nodes, node),
-  );
+  const lossBehind = ({ class: kind, node, attempt }: Failure) => {
+    if (kind === 'unresponsive') return lossOf(nodes, node);
+    // Such a failure names a survivor. The silent pod is still there, since no kubelet confirms its deletion.
+    const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
+    return peers.map(({ spec }) => lossOf(nodes, spec.nodeName)).find(Boolean);
+  };
+  const failure = failures.find((each) => nowMs - Date.parse(each.time) < 5 * nodeVerdictMs && lossBehind(each));
   if (failure === undefined || restarts === undefined || restarts.counted <= (restarts.recovered ?? 0)) return status;
   if (job.spec.failurePolicy.rules?.some((rule) => matches(rule, failure))) return status;
-  const loss = lossOf(nodes, failure.node)!;
+  const loss = lossBehind(failure)!;
   const cause = { reason: 'Evicted', message: `attempt ${failure.attempt}: ${loss.message}` };
   return {
     ...status,
     failures: failures.map((each) => (each === failure ? { ...each, class: 'evicted', ...loss } : each)),
     restarts: { ...restarts, counted: restarts.counted - 1, uncounted: (restarts.uncounted ?? 0) + 1 },
-    conditions: conditions.map((each) => (each.reason === 'Unresponsive' ? { ...each, ...cause } : each)),
+    conditions: conditions.map((each) => (each.reason === capitalised(failure.class) ? { ...each, ...cause } : each)),
   };
 }
 
