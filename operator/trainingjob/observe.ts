@@ -54,7 +54,7 @@ export interface Observed {
   written: object;
   /** Pods of all attempts that this job owns (matched by UID). */
   pods: Pod[];
-  /** Worker pods of other jobs in the namespace. */
+  /** Worker pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
@@ -135,7 +135,7 @@ export function observe(
     status: readStatus(written.data, pods),
     written: written.data ?? (stored.status as object),
     pods,
-    otherPods: () => caches.pods.list().filter((pod) => pod.metadata.namespace === namespace && !isOwned(pod)),
+    otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),
     nodes,

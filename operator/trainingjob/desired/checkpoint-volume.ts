@@ -45,11 +45,12 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
  */
 export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
   const { nodeName } = pod.spec;
+  const { namespace } = pod.metadata;
   const claimName = claimOf(pod);
   if (claimName === undefined || nodeName === undefined) return undefined;
   const user = others().find((other) => {
     const isElsewhere = other.spec.nodeName !== undefined && other.spec.nodeName !== nodeName;
-    return !hasEnded(other) && isElsewhere && claimOf(other) === claimName;
+    return !hasEnded(other) && isElsewhere && other.metadata.namespace === namespace && claimOf(other) === claimName;
   });
   if (user === undefined) return undefined;
   return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be attached to only one node`;

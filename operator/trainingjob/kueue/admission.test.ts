@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { hostnameLabel } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { hasQuota, workloadCondition } from '../../kube/kueue.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
@@ -93,6 +94,28 @@ describe('a job in a Kueue queue', () => {
     cluster.reconcile();
     assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), cluster.status.restarts?.counted], [[], false, 0]);
     assert.match(messageOf(cluster), /cannot be scheduled within this admission/);
+  });
+
+  it("does not blame a node on which a deleted job's pod is within its grace period", () => {
+    const { cluster, kueue } = queued();
+    kueue.admit();
+    const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ universal: 'busy' }] }] };
+    kueue.patch({ status: { admission: { podSetAssignments: [{ topologyAssignment }] } } });
+    cluster.reconcile();
+    for (const name of cluster.podNames) {
+      cluster.pod(name).spec.nodeSelector = { [hostnameLabel]: 'busy' };
+      cluster.schedule(name, { reason: 'Unschedulable', message: '1 Insufficient nvidia.com/gpu' });
+    }
+    const deletionTimestamp = new Date(cluster.nowMs + 200_000).toISOString();
+    const metadata = { namespace: 'other', name: 'saving', deletionTimestamp };
+    cluster.pods.put({ metadata, spec: { nodeName: 'busy', containers: [] } });
+    const wait = (seconds: number) => {
+      for (let second = 0; second < seconds; second += 10, cluster.nowMs += 10_000) cluster.reconcileOnce();
+    };
+    wait(200);
+    assert.equal(cluster.status.failures, undefined);
+    wait(40);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'unschedulable', node: 'busy' }]);
   });
 
   it('uses the default queue only if it has not started yet', () => {

@@ -96,6 +96,10 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const pod = observed.pods.find((each) => /node\(s\)|Insufficient|Too many pods/.test(verdictOf(each) ?? ''));
   if (pod === undefined || isBetweenAttempts(plan.status)) return plan;
   const waitMs = Math.min(pinnedWaitMs, job.spec.limits.startupSeconds * 500);
+  // Kueue frees the nodes of a deleted job at once, but its pods may use their grace period for a checkpoint.
+  const isVacating = ({ metadata, spec }: Pod) =>
+    spec.nodeName === pinnedNode(pod) && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
+  if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return waking(plan, waitMs);
   const leftMs = observed.timeLeft(`schedule ${pod.metadata.name}`, waitMs);
   if (leftMs > 0) return waking(plan, leftMs);
   const message = `the node that Kueue assigned cannot take the pod, so the job asks for another: ${verdictOf(pod)}`;
