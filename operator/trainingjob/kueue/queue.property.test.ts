@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import * as fc from 'fast-check';
 import { hostnameLabel } from '../../kube/core.ts';
 import { conditionOf, isFinished, isTrue } from '../conditions.ts';
@@ -97,7 +98,8 @@ function checkInvariants(queue: BusyQueue, settings: QueueSettings, isSettled: b
   }
 }
 
-function simulate(settings: QueueSettings, first: Arrival[], events: Event[], races: boolean[]): void {
+/** Returns the status that the oldest job had before the nodes were repaired. */
+function simulate(settings: QueueSettings, first: Arrival[], events: Event[], races: boolean[]): TrainingJobStatus {
   const queue = new BusyQueue(settings);
   let race = 0;
   queue.winsRace = () => races[race++] ?? false;
@@ -119,6 +121,7 @@ function simulate(settings: QueueSettings, first: Arrival[], events: Event[], ra
   }
   queue.isKueueUp = true;
   for (let count = 0; count < 15; count++) tick();
+  const unrepaired = queue.jobs[0]!.status;
 
   // Rule 3: once the faults are over, every job ends.
   repair(queue, settings);
@@ -144,6 +147,7 @@ function simulate(settings: QueueSettings, first: Arrival[], events: Event[], ra
     job.reconcile();
     assert.deepEqual(job.livePods, []);
   }
+  return unrepaired;
 }
 
 describe('a busy queue with random arrivals, priorities, node faults, edits and restarts', () => {
@@ -159,10 +163,25 @@ describe('a busy queue with random arrivals, priorities, node faults, edits and 
       fc.array(arrival, { minLength: 2, maxLength: 3 }),
       fc.array(event, { minLength: 1, maxLength: 12, size: 'max' }),
       fc.array(fc.boolean(), { maxLength: 3 }),
-      simulate,
+      (...scenario) => void simulate(...scenario),
     );
     it(`keeps the order, books what runs, ends every job and gives the cause under ${strategy}`, () => {
       fc.assert(property, { numRuns: 10, seed: 1, endOnFailure: true });
+    });
+    it(`does so after each kind of fault or edit, with a spare node, under ${strategy}`, () => {
+      const job: Arrival = { replicas: 2, gpusPerWorker: 2, isUrgent: false, behavior: 'normal', trainingTicks: 6 };
+      for (const kind of [...faults, ...edits]) {
+        const only = { kind, target: 0, arrival: job, crashes: [] };
+        const { phase, failures } = simulate(
+          { strategy, hasTopology: true, nodes: 3, quota: 4 },
+          [job, job],
+          [only],
+          [],
+        );
+        if (kind !== 'suspend' && kind !== 'resize')
+          assert.match(phase!, /Running|Succeeded/, `${phase} after ${kind}`);
+        if (kind === 'deletedNode') assert.equal(failures?.at(-1)?.reason, 'NodeDeleted');
+      }
     });
     it(`does so in 1,000 scenarios under ${strategy} @long`, function () {
       this.timeout(1_800_000);
