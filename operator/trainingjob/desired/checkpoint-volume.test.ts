@@ -145,6 +145,8 @@ describe('the checkpoint volume', () => {
       /vgg-w0-a1 is waiting: PersistentVolumeClaim data is in use by other-w0-a1 on node b,/,
     );
     assert.match(messageWhere('a'), /starts with 2 workers$/);
+    metadata.namespace = 'another';
+    assert.match(messageWhere('c'), /starts with 2 workers$/);
   });
 
   it('is persistent if the directory is on any persistent mount', () => {
