@@ -6,10 +6,11 @@ import { textDataset } from '../data/text/text-dataset.ts';
 import { openEngine } from '../engine/open.ts';
 import { fromPretrained, type PretrainedOptions } from '../hugging-face/from-pretrained.ts';
 import { fixture, readSafetensors, start } from '../hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../hugging-face/testing/hub-server.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { safetensorsFile } from './safetensors-format.ts';
-import { trainedModel, writeModel } from './write-model.ts';
+import { trainedModel, type WriteOptions, writeModel } from './write-model.ts';
 
 describe('a merged export', function () {
   this.timeout(60_000);
@@ -157,6 +158,22 @@ describe('a merged export', function () {
       writeModel(join(folder, 'out'), model, ['huggingface'], defaultStorage, { merge: merges });
     await assert.rejects(write(true), /copies the vision weights of \S+base, but .* export where that model is/);
     await write(false);
+  });
+
+  it('of a multimodal model reports the download of its base model', async () => {
+    const [hub, before] = [new HubServer(fixture('mistral3')), process.env];
+    process.env = { ...before, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: join(folder, 'hub') };
+    try {
+      const model = await untrained('test/llama');
+      rmSync(join(folder, 'hub'), { recursive: true });
+      const reported: number[] = [];
+      const options: WriteOptions = { merge: true, onDownload: ({ bytes }) => reported.push(bytes) };
+      await writeModel(join(folder, 'out'), model, ['huggingface'], defaultStorage, options);
+      assert.equal(reported.at(-1), readFileSync(fixture('mistral3/model.safetensors')).length);
+    } finally {
+      process.env = before;
+      hub.close();
+    }
   });
 
   it('does not replace its base model', async () => {

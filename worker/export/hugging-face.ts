@@ -4,7 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { maxBytesOf } from '../hub/repository.ts';
+import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
 import { openStateDict, stateDictEntries } from '../hugging-face/load-weights.ts';
 import { isTextWeight, multimodalModels, withOverrides } from '../hugging-face/multimodal.ts';
 import { listNames } from '../model-files/initial-weights.ts';
@@ -44,6 +44,8 @@ export function holdsBaseModel(folder: string, { layers: { pretrained } }: Train
 export interface HuggingFaceOptions extends SafetensorsOptions {
   /** Adds a LoRA adapter to the weights of its base model. `dtype` then defaults to that of the base model. */
   merge?: boolean | undefined;
+  /** Called while the base of a multimodal model is downloaded. */
+  onDownload?: (progress: DownloadProgress) => void;
 }
 
 /**
@@ -81,7 +83,7 @@ export async function huggingFaceFormat(
         .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}` }))
     : [
         ...weights.filter(({ role }) => role !== 'adapter').flatMap(merged),
-        ...(await otherWeights(layers.pretrained!)),
+        ...(await otherWeights(layers.pretrained!, given)),
       ];
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
   const json = (name: string, value: object) => ({
@@ -110,10 +112,10 @@ export async function huggingFaceFormat(
 }
 
 /** The weights of a multimodal model besides its text model. They stay in the source, and are in no checkpoint. */
-async function otherWeights({ source, config }: PretrainedInfo): Promise<ModelTensor[]> {
+async function otherWeights({ source, config }: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
   if (source === undefined || !multimodalModels.has(config['model_type'])) return [];
   try {
-    return (await openStateDict(source)).filter(({ name }) => !isTextWeight(name));
+    return (await openStateDict(source, onDownload)).filter(({ name }) => !isTextWeight(name));
   } catch (cause) {
     const problem = `the export copies the vision weights of ${source.name}, but ${(cause as Error).message}`;
     throw new StorageError('failed', `${problem}; export where that model is available`, cause);

@@ -74,8 +74,11 @@ export async function fetchWeights(
 }
 
 /** Opens the weights without reading values. */
-export async function openStateDict(source: PretrainedSource): Promise<StreamedTensor[]> {
-  return await readShards(await fetchWeights(source), (path) => readWeights(path, '/'));
+export async function openStateDict(
+  source: PretrainedSource,
+  onDownload?: (progress: DownloadProgress) => void,
+): Promise<StreamedTensor[]> {
+  return await readShards(await fetchWeights(source, onDownload), (path) => readWeights(path, '/'));
 }
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */

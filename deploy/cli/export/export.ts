@@ -2,6 +2,7 @@ import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
@@ -47,9 +48,17 @@ export async function exportModels(
       mayReplace = true;
       if (/-of-\d+\.safetensors$/.test(name)) terminal.write(`${job}: writing ${name}\n`);
     };
+    let shownTenths = -1;
+    const onDownload = ({ bytes, totalBytes }: Transfer) => {
+      const tenths = Math.floor((10 * bytes) / totalBytes);
+      if (tenths > shownTenths)
+        terminal.write(`${job}: downloading the base model for its vision weights, ${10 * tenths} %\n`);
+      shownTenths = tenths;
+    };
     const { step, model } = await withNewestIntact(checkpoints, selector, terminal, ({ model }) => {
       const { format, dtype, merge } = request;
-      return exportModel(directory, model, format, { dtype, merge, beforeReplacing, onFile, setting: '--output' });
+      const options = { dtype, merge, beforeReplacing, onFile, onDownload, setting: '--output' };
+      return exportModel(directory, model, format, options);
     });
     const { weights, pretrained } = model.layers;
     const adapted = pretrained?.adapterConfig && (request.merge ? 'merged model' : 'LoRA adapter');

@@ -211,7 +211,11 @@ export class Saver {
       const allBytes = (best === undefined ? 1 : 2) * modelBytes;
       if (allBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes: allBytes });
     };
-    const options = { removesOtherFormats: true, onProgress: reporting(0) };
+    const options = {
+      removesOtherFormats: true,
+      onProgress: reporting(0),
+      ...(onProgress && { onDownload: onProgress }),
+    };
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage);
