@@ -1,3 +1,4 @@
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { dryRunJob } from '../dry-run.ts';
@@ -34,7 +35,7 @@ export async function plan(
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);
     const { prediction } = result;
-    const keep = checkpointsInPod(job.object.spec.checkpoint);
+    const keep = checkpointsInPod(trainingJobSpec.parse(job.object.spec).checkpoint);
     const lines = command.json
       ? [JSON.stringify(predictionEvent(prediction, keep))]
       : [...predictionLines(prediction, keep), ''];
