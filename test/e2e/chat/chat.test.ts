@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFile, execFileSync } from 'node:child_process';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
@@ -14,6 +14,7 @@ import { parseParameters } from '../../../worker/program/parameters.ts';
 import { startOllama } from './ollama.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
+const cli = path.join(root, 'deploy/cli/hayate.js');
 const examples = path.join(root, 'deploy/examples/hugging-face');
 const manifest = readFileSync(path.join(examples, 'chat.yaml'), 'utf8');
 const { training } = parse(manifest).spec;
@@ -57,8 +58,7 @@ describe('the chat example @long', function () {
   let directory: string;
   let validations: ReturnType<typeof validationsIn>;
   let answers: { tokens: number[]; answer: string }[];
-  const hayate = (...args: string[]) =>
-    promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
+  const hayate = (...args: string[]) => promisify(execFile)(process.execPath, [cli, ...args], { cwd: directory });
 
   before(async () => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-chat-'));
@@ -91,17 +91,6 @@ describe('the chat example @long', function () {
     assert.ok(Math.abs(last.metrics.loss / after - 1) < 0.02);
   });
 
-  it('reaches the same validation loss within 1 % with bfloat16 gradients', async () => {
-    const { stdout } = await hayate(
-      ...['run', 'chat.yaml', '--json', '--directory', 'compressed'],
-      ...['--set', 'communication.gradientPrecision=BFloat16', '--set', 'training.parameters.prompts=[]'],
-    );
-    const [actual, expected] = [validationsIn(stdout), validations].map((each) => each.at(-1)!.metrics.loss);
-    console.log(`      ${actual}, and ${expected} with float32 gradients`);
-    assert.notEqual(actual, expected);
-    assert.ok(Math.abs(actual! / expected! - 1) < 0.01);
-  });
-
   it('answers in the trained style once it is merged', () => {
     assert.equal(JSON.parse(readFileSync(path.join(directory, 'chat/config.json'), 'utf8')).dtype, 'bfloat16');
     for (const { answer } of answers) assert.match(answer, /^Aye, captain! .* Over and out\.$/);
@@ -114,4 +103,21 @@ describe('the chat example @long', function () {
     await ollama.create('chat', directory);
     assert.deepEqual(await Array.fromAsync(prompts, (prompt) => ollama.generate('chat', prompt)), answers);
   });
+});
+
+describe('bfloat16 gradients @long', () => {
+  it("change the chat example's validation loss by less than 1 %", async () => {
+    using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-chat-'));
+    const lossWith = async (precision: string) => {
+      const settings = [`communication.gradientPrecision=${precision}`, 'training.parameters.prompts=[]'];
+      const args = ['run', path.join(examples, 'chat.yaml'), '--json', ...settings.flatMap((each) => ['--set', each])];
+      const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: directory.path });
+      const { loss } = validationsIn(stdout).at(-1)!.metrics;
+      console.log(`      ${precision}: ${loss}`);
+      return loss;
+    };
+    const [expected, actual] = [await lossWith('Float32'), await lossWith('BFloat16')];
+    assert.notEqual(actual, expected);
+    assert.ok(Math.abs(actual / expected - 1) < 0.01);
+  }).timeout(3_600_000);
 });
