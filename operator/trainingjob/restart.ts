@@ -287,9 +287,10 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   const unscheduled = pod.status?.conditions?.find((c) => c.type === 'PodScheduled' && c.status === 'False');
   if (unscheduled?.reason === 'Unschedulable') {
     const verdict = unscheduled.message ?? 'no node fits';
-    // The verdict also covers the other nodes, so advice on it would mislead.
     const node = pod.spec.nodeSelector?.[hostnameLabel];
-    return node ? `Unschedulable: it is pinned to node ${node}: ${verdict}` : withAdvice(`Unschedulable: ${verdict}`);
+    const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${verdict}`;
+    // The verdict on a pinned pod also covers the other nodes, so advice on their GPUs, taints or labels would mislead.
+    return node && !/free ports|persistent ?volume/i.test(verdict) ? problem : withAdvice(problem);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
     return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);
