@@ -112,7 +112,7 @@ describe('bfloat16 gradients @long', () => {
       const settings = [`communication.gradientPrecision=${precision}`, 'training.parameters.prompts=[]'];
       const args = ['run', path.join(examples, 'chat.yaml'), '--json', ...settings.flatMap((each) => ['--set', each])];
       const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: directory.path });
-      const { loss } = validationsIn(stdout).at(-1)!.metrics;
+      const { loss } = validationsIn(stdout).at(-1).metrics;
       console.log(`      ${precision}: ${loss}`);
       return loss;
     };
