@@ -236,9 +236,15 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
         [1, 0],
         [0, 1],
       ];
-      await onAll((rank, at) =>
-        assert.rejects(rank.call('launchLevels', orders[at]!, [0, 1]), { code: /allReduceTimeout|peerLost/ }),
+      const outcomes = await onAll((rank, at) =>
+        rank.call('launchLevels', orders[at]!, [0, 1]).then(
+          () => 'completed',
+          (error: NodeJS.ErrnoException) => String(error.code),
+        ),
       );
+      // Only a timeout ends the deadlock. That rank's abort breaks the cycle, so the others may then complete.
+      assert.ok(outcomes.includes('allReduceTimeout'), outcomes.join());
+      for (const outcome of outcomes) assert.match(outcome, /^(allReduceTimeout|peerLost|completed)$/);
     });
   }
 
