@@ -236,12 +236,15 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
         [1, 0],
         [0, 1],
       ];
-      const outcomes = await onAll((rank, at) =>
-        rank.call('launchLevels', orders[at]!, [0, 1]).then(
+      const startedMs = performance.now();
+      const outcomes = await onAll(async (rank, at) => {
+        const outcome = await rank.call('launchLevels', orders[at]!, [0, 1]).then(
           () => 'completed',
           (error: NodeJS.ErrnoException) => String(error.code),
-        ),
-      );
+        );
+        assert.ok(performance.now() - startedMs >= 3000, `rank ${at} did not hang: ${outcome}`);
+        return outcome;
+      });
       // Only a timeout ends the deadlock. That rank's abort breaks the cycle, so the others may then complete.
       assert.ok(outcomes.includes('allReduceTimeout'), outcomes.join());
       for (const outcome of outcomes) assert.match(outcome, /^(allReduceTimeout|peerLost|completed)$/);
