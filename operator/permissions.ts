@@ -88,7 +88,13 @@ export const schedulingPermissions = {
     },
     { ...inKueue, resource: 'workloads/status', verbs: ['patch'], purpose: 'report readiness and release quota' },
     { ...inKueue, resource: 'localqueues', verbs: ['list', 'watch'], purpose: 'find the queue of a job' },
-    { group: '', resource: 'pods', verbs: ['patch'], scope: 'jobs', purpose: "remove Kueue's scheduling gates" },
+    {
+      group: '',
+      resource: 'pods',
+      verbs: ['patch'],
+      scope: 'jobs',
+      purpose: "remove Kueue's scheduling gates, and keep an evicted job's outcome with a finalizer",
+    },
   ],
   clusterReader: [
     { ...inKueue, ...readOnly, resource: 'resourceflavors', purpose: 'run workers on the nodes that Kueue assigned' },

@@ -3,11 +3,13 @@ import type { Clock } from '../kube/clock.ts';
 import { ApiError, isNotFound } from '../kube/errors.ts';
 import type { EventContent, EventRecorder } from '../kube/events.ts';
 import { mergeDiff } from '../kube/merge-diff.ts';
+import { controllerOf } from '../kube/object.ts';
 import type { Reconcile } from '../kube/runner.ts';
 import { CredentialsIssuer } from './credentials/issuer.ts';
 import type { Action, Plan, PlanSettings } from './decision.ts';
 import { Delays } from './delays.ts';
 import { type Api, execute, jobResource } from './execute.ts';
+import { removeFinalizers } from './kueue/finalizer.ts';
 import { type Caches, type Observed, observe } from './observe.ts';
 import { isObsolete } from './obsolete.ts';
 import { planJob, planOutcome } from './plan.ts';
@@ -32,11 +34,13 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const inTurn = takingTurns();
   return async (key, signal) => {
     const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key), reports.success(key));
+    const orphans = caches.pods.indexed(key).filter((pod) => controllerOf(pod)?.uid !== observed?.identity.uid);
+    const stuck = await execute(removeFinalizers(orphans), orphans[0]?.metadata.namespace ?? '', api, signal);
     if (observed === undefined) {
       reports.forget(key);
       delays.forget(key);
       issuer.forget(key);
-      return {};
+      return { failure: stuck };
     }
     const { plan, failure } = await issueCredentials(issuer, key, observed, planJob(observed, settings));
     reports.follow(key, plan.reportSource);
@@ -49,7 +53,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.
     await recordEvents(parts, key, observed, events);
-    return { requeueAfterMs, failure: rejection };
+    return { requeueAfterMs, failure: rejection ?? stuck };
   };
 }
 

@@ -11,7 +11,7 @@ import type { DeletePod } from './removal.ts';
 
 /** A JSON merge patch of an object. */
 export interface Patch {
-  metadata?: object;
+  metadata?: { resourceVersion?: string | undefined; [field: string]: unknown };
   [field: string]: unknown;
 }
 
@@ -23,7 +23,7 @@ export type Action =
   | { kind: 'patchNetworkPolicy'; name: string; patch: object }
   | { kind: 'createPodGroup'; resource: Resource; podGroup: KubeObject }
   | { kind: 'createPod'; pod: Pod }
-  | { kind: 'patchPod'; name: string; patch: object }
+  | { kind: 'patchPod'; name: string; patch: Patch }
   | DeletePod
   | { kind: 'createWorkload'; workload: Workload }
   /** `next` patches the resulting version at once, without waiting for it to reach the cache. */

@@ -61,6 +61,8 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
       await api.mergePatch(networkPolicyResource, namespace, action.name, action.patch);
       return;
     case 'deletePod':
+      // While Kueue is down, its webhook rejects the patch. That must not keep a suspended job running.
+      if (action.patch) await api.mergePatch(podResource, namespace, action.name, action.patch).catch(() => undefined);
       return remove(podResource, namespace, action, api);
     case 'deleteJob':
       return remove(jobResource, namespace, action, api);

@@ -9,7 +9,8 @@ import type { Caches, StoredJob } from './observe.ts';
 export function isObsolete(action: Action, job: StoredJob, { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>): boolean {
   const { uid, generation, namespace = '' } = job.metadata;
   if (action.kind === 'deletePod') return pods.get(`${namespace}/${action.name}`) === undefined;
-  if (action.kind === 'patchPod') return !pods.get(`${namespace}/${action.name}`)?.spec.schedulingGates?.length;
+  if (action.kind === 'patchPod')
+    return pods.get(`${namespace}/${action.name}`)?.metadata.resourceVersion !== action.patch.metadata?.resourceVersion;
   if (action.kind !== 'createPod') return false;
   const current = jobs.get(keyOf(job))?.metadata;
   if (current === undefined || current.deletionTimestamp !== undefined) return true;

@@ -5,6 +5,7 @@ import type { Plan, PlanSettings } from './decision.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
+import { withOutcomeKept } from './kueue/finalizer.ts';
 import type { Observed } from './observe.ts';
 import {
   cleanUp,
@@ -29,13 +30,17 @@ import { withGoodput, workerWarningEvents } from './status/status.ts';
  * failure cause, restart count or attempt number.
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
+  return withOutcomeKept(observed, planSpec(observed, settings));
+}
+
+function planSpec(observed: Observed, settings: PlanSettings): Plan {
   const { job, status } = observed;
   const ignoring = (plan: Plan, cause: string) =>
     settings.kueue ? withKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
-  if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
+  if (settings.jobDefaults !== undefined && status.defaults === undefined && !status.observedGeneration)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejecting(observed.problems);
   const isStopped = isFinished(status) || job.spec.suspend;

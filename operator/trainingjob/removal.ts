@@ -14,6 +14,8 @@ export interface DeletePod {
   name: string;
   uid: string;
   graceSeconds?: number;
+  /** Applied first, if the API server accepts it. */
+  patch?: object;
 }
 
 /** Plan for deleting a set of pods. */

@@ -72,15 +72,30 @@ describe('a job in a Kueue queue', () => {
     assert.deepEqual([cluster.status.restarts?.counted, cluster.status.goodput?.state], [0, 'Queued']);
   });
 
-  it('lets a preempted job export its model for one grace period before it deletes the pods', () => {
+  for (const [exitCode, phase] of [
+    [0, 'Succeeded'],
+    [143, 'Queued'],
+  ] as const)
+    it(`is ${phase} if a preempted rank 0 exits with ${exitCode} while the operator is down`, () => {
+      const { cluster, kueue } = running();
+      cluster.terminate('vgg-w1-a1', 0);
+      kueue.evict('Preempted');
+      cluster.reconcile();
+      assert.deepEqual(cluster.pod('vgg-w0-a1').metadata.finalizers, ['hayate.dev/outcome']);
+      cluster.terminate('vgg-w0-a1', exitCode);
+      cluster.restartOperator();
+      cluster.reconcileOnce(1);
+      cluster.reconcile();
+      assert.deepEqual([cluster.status.phase, cluster.podNames], [phase, []]);
+    });
+
+  it("removes rank 0's finalizer once its grace period is over", () => {
     const { cluster, kueue } = running();
-    cluster.terminate('vgg-w1-a1', 0);
     kueue.evict('Preempted');
     cluster.reconcile();
-    assert.equal(cluster.pod('vgg-w0-a1').metadata.deletionTimestamp, undefined);
-    cluster.nowMs += cluster.plan()!.requeueAfterMs!;
+    cluster.nowMs += 1000;
     cluster.reconcile();
-    assert.equal(cluster.pod('vgg-w0-a1').metadata.deletionTimestamp, '2026-01-01T00:00:30.000Z');
+    assert.deepEqual(cluster.pod('vgg-w0-a1').metadata.finalizers, []);
   });
 
   it('gives back an admission in which it is unschedulable, without a hold', () => {
@@ -94,6 +109,23 @@ describe('a job in a Kueue queue', () => {
     cluster.reconcile();
     assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), cluster.status.restarts?.counted], [[], false, 0]);
     assert.match(messageOf(cluster), /cannot be scheduled within this admission/);
+  });
+
+  it('waits for a Kueue that is down to replace a faulty node, but not for one that has chosen it again', () => {
+    const { cluster, kueue } = running();
+    const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ universal: 'faulty' }] }] };
+    kueue.patch({ status: { admission: { podSetAssignments: [{ topologyAssignment }] } } });
+    const { conditions } = kueue.workload.status!;
+    cluster.pod('vgg-w1-a1').spec.nodeName = 'faulty';
+    cluster.terminate('vgg-w1-a1', 18);
+    const wait = (seconds: number) => {
+      for (let second = 0; second < seconds; second += 10, cluster.nowMs += 10_000) cluster.reconcile();
+    };
+    wait(200);
+    assert.deepEqual([cluster.status.attempt, kueue.workload.status?.unhealthyNodes], [1, [{ name: 'faulty' }]]);
+    kueue.patch({ status: { conditions } });
+    wait(20);
+    assert.deepEqual([cluster.status.attempt, kueue.workload.status?.unhealthyNodes], [2, []]);
   });
 
   it("does not blame a node on which a deleted job's pod is within its grace period", () => {

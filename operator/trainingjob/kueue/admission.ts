@@ -22,7 +22,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Action, type Patch, type Plan, waking } from '../decision.ts';
+import { type Action, type Patch, type Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -93,8 +93,7 @@ export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
   const problem = admissionProblem(queueing);
   if (problem === undefined) return run(queueing, workload!, plan);
-  const deferred =
-    workload && (untilExported(queueing, plan, problem) ?? afterFailedReplacement(observed, job, workload));
+  const deferred = workload && afterFailedReplacement(observed, job, workload);
   return deferred ?? adding(wait(queueing, problem), workloadActions(queueing));
 }
 
@@ -271,21 +270,6 @@ function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean
   const hasStarted = ({ status: { initContainerStatuses = [], containerStatuses = [] } = {} }: Pod) =>
     [...initContainerStatuses, ...containerStatuses].some(({ state }) => state?.running);
   return pods.filter((pod) => isMember(pod, status, size) && hasStarted(pod)).length === size;
-}
-
-/**
- * An evicted job that has finished training gets a grace period before its pods are deleted. A deleted pod is gone as
- * soon as it exits, and an operator that is restarting would miss its success.
- */
-function untilExported({ observed, job, workload }: Queueing, plan: Plan, problem: Problem): Plan | undefined {
-  const { step = 0, totalSteps = Infinity } = observed.report?.progress ?? plan.status.progress ?? {};
-  const isExporting = isTrue(plan.status, 'Running') && (step >= totalSteps || plan.status.workers?.succeeded);
-  const eviction = trueCondition(workload!, 'Evicted');
-  if (!isExporting || eviction === undefined) return undefined;
-  const seconds = Number(job.spec.workers.template.spec?.['terminationGracePeriodSeconds'] ?? 30);
-  const leftMs = observed.timeLeft('export', seconds * 1000, Date.parse(eviction.lastTransitionTime));
-  const message = `${problem.message}; the job has ${seconds} s to finish its export`;
-  return leftMs > 0 ? withAdmitted(observed, waking(plan, leftMs), true, { ...problem, message }) : undefined;
 }
 
 /** Ends the attempt and then deletes its pods, with their full grace period for a checkpoint. */

@@ -9,7 +9,7 @@ import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
 import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt } from '../status/end-attempt.ts';
-import { evict } from './workload-status.ts';
+import { awaitsReplacement, evict, replaceNode } from './workload-status.ts';
 
 /* Keeps an admitted job off the nodes that it cannot use. See docs/design/operator-and-recovery.md. */
 
@@ -40,17 +40,21 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   const kept = marked.filter(
     (node) => assigned.has(node) && (unwanted.includes(node) || !avoidance?.names.includes(node)),
   );
-  const marking = (nodes: string[]) => ({ unhealthyNodes: nodes.map((name) => ({ name })) });
-  const update = kept.length < marked.length ? marking(kept) : undefined;
+  const update = kept.length < marked.length ? { unhealthyNodes: kept.map((name) => ({ name })) } : undefined;
 
   // Kueue replaces one node at a time.
   const faulty = kept[0] ?? unwanted.find((node) => assigned.has(node));
   if (faulty !== undefined && isBetween) {
     const note = `; Kueue is replacing node ${faulty}`;
     const isTimed = marked.length > 0 && unwanted.includes(faulty);
-    const leftMs = isTimed ? observed.timeLeft('replacement', replacementMs) : replacementMs;
-    if (kept.length === 0) return { plan: paused(observed, plan), update: marking([faulty]), note };
-    if (leftMs > 0) return { plan: waking(paused(observed, plan), leftMs), update, note };
+    const [searchMs, outageMs] = [replacementMs, job.spec.limits.startupSeconds * 1000].map((ms) =>
+      isTimed ? observed.timeLeft('replacement', ms) : ms,
+    );
+    const leftMs = awaitsReplacement(workload) ? Math.max(searchMs!, outageMs!) : searchMs!;
+    if (leftMs > 0) {
+      const request = kept.length === 0 ? replaceNode(workload, faulty, nowMs) : update;
+      return { plan: waking(paused(observed, plan), leftMs), update: request, note };
+    }
     if (!recurring.includes(faulty)) return { plan: allowAvoidedNodes(observed, job, [faulty]) };
     return {
       plan: paused(observed, plan),

@@ -87,8 +87,7 @@ function checkInvariants(queue: BusyQueue, settings: QueueSettings, isSettled: b
     if (settings.hasTopology && job.has('Admitted') && !job.workload!.status?.unhealthyNodes?.length)
       for (const { spec } of holders) assert.ok(job.slots.includes(spec.nodeSelector![hostnameLabel]!), 'a stray pod');
     // Rule 3: a job whose workers have all succeeded is finished.
-    if (job.completedIn !== undefined && job.success !== undefined)
-      assert.deepEqual([status.phase, status.attempt], ['Succeeded', job.completedIn]);
+    if (job.completedIn !== undefined) assert.deepEqual([status.phase, status.attempt], ['Succeeded', job.completedIn]);
     // Rule 4: disruptions do not count, and the status is true to kstatus.
     assert.ok((status.restarts?.counted ?? 0) <= job.ownFailures, 'a disruption was counted');
     for (const { reason, node, message } of status.failures ?? [])

@@ -83,6 +83,23 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
   };
 }
 
+const replacing = 'Waiting for a replacement of node';
+
+/**
+ * Asks Kueue to replace a node. Kueue rewrites the message of the reservation when it answers, which is its only trace
+ * if it chooses the same node again.
+ */
+export function replaceNode(workload: Workload, name: string, nowMs: number): object {
+  const conditions = conditionsWith(workload, nowMs, [
+    ['QuotaReserved', true, 'QuotaReserved', `${replacing} ${name}`],
+  ]);
+  return { conditions, unhealthyNodes: [{ name }] };
+}
+
+export function awaitsReplacement(workload: Workload): boolean {
+  return trueCondition(workload, 'QuotaReserved')?.message.startsWith(replacing) === true;
+}
+
 /** Without this condition, Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
 export function podsReady(workload: Workload, isReady: boolean, nowMs: number): object | undefined {
   if (isReady === (trueCondition(workload, 'PodsReady') !== undefined)) return undefined;

@@ -160,8 +160,8 @@ export class BusyQueue {
   }
 
   /** Nodes for `count` pods, the fullest first. As in Kueue, a node in `unhealthyNodes` is a candidate too. */
-  #place(job: QueuedJob, count: number): string[] | undefined {
-    const booked = this.jobs.flatMap((each) => (each.bookedGpus ? each.slots.map((node) => ({ node, each })) : []));
+  #place(job: QueuedJob, count: number, tenants = this.jobs): string[] | undefined {
+    const booked = tenants.flatMap((each) => (each.bookedGpus ? each.slots.map((node) => ({ node, each })) : []));
     const room = this.nodes.list().map(({ metadata: { name } }) => {
       const used = booked.reduce((sum, { node, each }) => sum + (node === name ? each.arrival.gpusPerWorker : 0), 0);
       const free = this.#allows(job.podSet.template, name) ? Math.max(0, this.#gpusOf(name) - used) : 0;
@@ -171,9 +171,9 @@ export class BusyQueue {
     return slots.length < count ? undefined : slots.slice(0, count);
   }
 
-  #fits = (job: QueuedJob) =>
-    this.jobs.reduce((sum, each) => sum + each.bookedGpus, job.requestedGpus) <= this.#settings.quota &&
-    (!this.#settings.hasTopology || this.#place(job, job.podSet.count) !== undefined);
+  #fits = (job: QueuedJob, tenants = this.jobs) =>
+    tenants.reduce((sum, each) => sum + each.bookedGpus, job.requestedGpus) <= this.#settings.quota &&
+    (!this.#settings.hasTopology || this.#place(job, job.podSet.count, tenants) !== undefined);
 
   #assign(job: QueuedJob, slots: string[]): object {
     job.slots = slots;
@@ -201,7 +201,8 @@ export class BusyQueue {
         continue;
       }
       const victim = known.findLast((each) => each.bookedGpus > 0 && !each.arrival.isUrgent);
-      const isPreempting = job.arrival.isUrgent && victim !== undefined;
+      const urgent = known.filter(({ arrival }) => arrival.isUrgent);
+      const isPreempting = job.arrival.isUrgent && victim !== undefined && this.#fits(job, urgent);
       if (isPreempting) this.#evict(victim, 'Preempted');
       if (isPreempting || this.#settings.strategy === 'StrictFIFO') break;
     }
@@ -229,7 +230,7 @@ export class BusyQueue {
       const others = job.slots.filter((node) => node !== unhealthy);
       const replacement = this.#place(job, job.slots.length - others.length);
       if (replacement === undefined) this.#evict(job, 'NodeFailures');
-      else job.kueue.patch({ status: this.#assign(job, [...others, ...replacement]) });
+      else job.set('QuotaReserved', true, 'QuotaReserved', this.#assign(job, [...others, ...replacement]));
     }
     const readiness = workloadCondition(job.workload!, 'PodsReady');
     const since = readiness?.reason === 'WaitForRecovery' ? readiness : workloadCondition(job.workload!, 'Admitted')!;
@@ -282,6 +283,10 @@ export class BusyQueue {
         )
           job.completedIn ??= attempt;
         job.success = { uid: 'job-1', attempt };
+      }
+      if (pod.metadata.finalizers?.length) {
+        if (deletionTimestamp !== undefined && !isLost && !hasEnded(job.pod(name))) job.terminate(name, 143);
+        continue;
       }
       // The garbage collector removes the pods of a deleted node.
       if (deletionTimestamp !== undefined || (isLost && pod.status?.phase === 'Pending')) job.remove(name);

@@ -1,7 +1,7 @@
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
-import type { NetworkPolicy, Pod, Service, Terminated } from '../../kube/core.ts';
+import { hasEnded, type NetworkPolicy, type Pod, type Service, type Terminated } from '../../kube/core.ts';
 import type { ApiError } from '../../kube/errors.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { Store } from '../../kube/store.ts';
@@ -222,6 +222,8 @@ export class SimulatedCluster {
         this.kueue!.workloads.store.replace([]);
         break;
       case 'patchPod':
+        this.#patchMetadata(action.name, action.patch);
+        break;
       case 'patchNetworkPolicy':
       case 'patchService':
         break;
@@ -231,8 +233,9 @@ export class SimulatedCluster {
         }
         break;
       case 'deletePod':
+        if (action.patch) this.#patchMetadata(action.name, action.patch);
         // Like the API server: running pods and pods with finalizers are only marked for deletion.
-        if (this.pod(action.name).metadata.finalizers !== undefined) this.requestDeletion(action.name);
+        if (this.pod(action.name).metadata.finalizers?.length) this.requestDeletion(action.name);
         else if (this.pod(action.name).status?.phase === 'Running' && action.graceSeconds !== 0)
           this.requestDeletion(action.name);
         else this.remove(action.name);
@@ -244,6 +247,13 @@ export class SimulatedCluster {
         throw new Error(`unknown action ${JSON.stringify(action satisfies never)}`);
     }
     this.writes.push(describeAction(action));
+  }
+
+  #patchMetadata(name: string, patch: object): void {
+    const { finalizers } = (patch as Pod).metadata;
+    if (finalizers) this.change(name, {}, { finalizers });
+    const pod = this.pod(name);
+    if (pod.metadata.deletionTimestamp && hasEnded(pod) && !pod.metadata.finalizers?.length) this.remove(name);
   }
 
   #withCreatedMetadata<M extends object>(metadata: M): M {

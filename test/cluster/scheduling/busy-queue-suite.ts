@@ -102,6 +102,38 @@ class Tenant {
     return pod.spec.nodeName!;
   }
 
+  /** Returns once the pod of rank 0 is deleted. It runs until {@link finishExport}. */
+  async preemptDuringExport(): Promise<void> {
+    nodes.stopped.add(this.worker(0).spec.nodeName!);
+    await nodes.terminate(this.worker(1), 0);
+    await this.submit('urgent', 8, {}, { 'kueue.x-k8s.io/priority-class': 'urgent' });
+    await this.until('the deletion', () => this.worker(0).metadata.deletionTimestamp !== undefined);
+  }
+
+  async finishExport(): Promise<void> {
+    nodes.stopped.delete(this.worker(0).spec.nodeName!);
+    await nodes.terminate(this.worker(0), 0);
+  }
+
+  /** Installs or upgrades a chart with the job `old`, and waits for it to be healthy. */
+  helmUpgrade(timeout: string) {
+    const chart = path.join(files, `chart-${this.name}`);
+    mkdirSync(path.join(chart, 'templates'), { recursive: true });
+    writeFileSync(path.join(chart, 'Chart.yaml'), 'apiVersion: v2\nname: job\nversion: 1.0.0\n');
+    writeFileSync(path.join(chart, 'templates/job.yaml'), JSON.stringify(this.manifest('old')));
+    return run('helm', [
+      'upgrade',
+      '--install',
+      'job',
+      chart,
+      '--namespace',
+      this.name,
+      '--wait',
+      '--timeout',
+      timeout,
+    ]);
+  }
+
   assertKeptPlace(): void {
     assert.ok(!admitted.has(`${this.name}/young`), 'the younger job was admitted');
   }
@@ -113,6 +145,16 @@ class Tenant {
 
 /** `prepare` runs undisturbed. The function that it returns runs while the operator and Kueue are restarted. */
 type Scenario = (tenant: Tenant) => Promise<() => Promise<void>>;
+
+/** A grace period that outlasts the restarts. */
+const patient = {
+  workers: {
+    replicas: 2,
+    processesPerWorker: 8,
+    resourceName: gpu,
+    template: { spec: { terminationGracePeriodSeconds: 600 } },
+  },
+};
 
 const replacesNode =
   (queueingStrategy: string): Scenario =>
@@ -295,12 +337,10 @@ const scenarios: Record<string, Scenario> = {
 
   async 'succeeds if it is preempted during its export'(tenant) {
     await tenant.create({ nodes: 2, quota: 16 });
-    await tenant.fill();
-    await nodes.terminate(tenant.worker(1), 0);
+    await tenant.fill(8, patient);
+    await tenant.preemptDuringExport();
     return async () => {
-      await tenant.submit('urgent', 8, {}, { 'kueue.x-k8s.io/priority-class': 'urgent' });
-      await tenant.until('the preemption', () => tenant.message('Admitted').includes('Preempted'));
-      await nodes.terminate(tenant.worker(0), 0);
+      await tenant.finishExport();
       await tenant.untilRunning('urgent');
       assert.partialDeepStrictEqual(tenant.status(), { phase: 'Succeeded', attempt: 1 });
     };
@@ -321,22 +361,19 @@ const scenarios: Record<string, Scenario> = {
 
   async 'is healthy for Helm while it runs, and failed after it has failed'(tenant) {
     await tenant.create({ nodes: 2, quota: 16 });
-    const chart = path.join(files, 'job-chart');
-    mkdirSync(path.join(chart, 'templates'), { recursive: true });
-    writeFileSync(path.join(chart, 'Chart.yaml'), 'apiVersion: v2\nname: job\nversion: 1.0.0\n');
-    writeFileSync(path.join(chart, 'templates/job.yaml'), JSON.stringify(tenant.manifest('old')));
-    const upgrade = (timeout: string) =>
-      run('helm', ['upgrade', '--install', 'job', chart, '--namespace', tenant.name, '--wait', '--timeout', timeout]);
-    await upgrade('100s');
+    await tenant.helmUpgrade('100s');
     await tenant.untilRunning('old');
     return async () => {
-      await upgrade('100s');
+      await tenant.helmUpgrade('100s');
       await nodes.terminate(tenant.worker(1), 2);
       await tenant.until('the failure', () => tenant.status().phase === 'Failed');
-      await assert.rejects(upgrade('20s'), /status: Failed/);
+      await assert.rejects(tenant.helmUpgrade('20s'), /status: Failed/);
     };
   },
 };
+
+const outages = 'succeeds, or loses its pods with its deletion, if its export ends while the operator is down';
+const withoutStatus = 'is in progress for Helm until the operator has seen it';
 
 describe('a job in a busy queue', () => {
   const errors = new Map<string, unknown>();
@@ -373,12 +410,18 @@ describe('a job in a busy queue', () => {
       },
       { apiVersion, kind: 'WorkloadPriorityClass', metadata: { name: 'urgent' }, value: 100 },
     );
+    const [unattended, deleted] = [new Tenant('unattended'), new Tenant('deleted')];
+    const filling = [unattended, deleted].map(async (tenant) => {
+      await tenant.create({ nodes: 2, quota: 16 });
+      await tenant.fill(8, patient);
+    });
     const prepared = await Promise.all(
       Object.entries(scenarios).map(async ([title, prepare], index) => {
         const tenant = new Tenant(`t${index}`);
         return { title, tenant, disturb: await attempt(title, tenant, () => prepare(tenant)) };
       }),
     );
+    await Promise.all(filling);
     await stop(kueue);
     const restart = async () => {
       kueue = await spawnKueue();
@@ -389,7 +432,21 @@ describe('a job in a busy queue', () => {
     };
     await Promise.all([restart(), ...prepared.map(({ title, tenant, disturb }) => attempt(title, tenant, disturb))]);
 
+    await attempt(outages, unattended, async () => {
+      await Promise.all([unattended, deleted].map((tenant) => tenant.preemptDuringExport()));
+      await stop(operator);
+      await Promise.all([unattended, deleted].map((tenant) => tenant.finishExport()));
+      await kubectl('delete', 'trainingjob', 'old', '--namespace', deleted.name);
+      await unattended.until('the exit', () => unattended.worker(0)?.metadata.deletionGracePeriodSeconds !== 600);
+      operator = await spawnOperator('auto');
+      await Promise.all([unattended, deleted].map((tenant) => tenant.untilRunning('urgent')));
+      assert.partialDeepStrictEqual(unattended.status(), { phase: 'Succeeded', attempt: 1 });
+      await deleted.until('the removal of all pods', () => unattended.pods().length + deleted.pods().length === 0);
+    });
+
     await stop(operator);
+    const unseen = new Tenant('default');
+    await attempt(withoutStatus, unseen, () => assert.rejects(unseen.helmUpgrade('3s'), /status: InProgress/));
     const command = /^kubectl (delete pods,workloads.*)$/m.exec(readFileSync('docs/guides/install.md', 'utf8'))![1]!;
     nodes.stopped.clear();
     await kubectl(...command.split(' '), '--wait=false');
@@ -400,5 +457,6 @@ describe('a job in a busy queue', () => {
   });
   after(() => Promise.all([stop(operator), stop(kueue), workloads.close()]));
 
-  for (const title of Object.keys(scenarios)) it(title, () => assert.ifError(errors.get(title)));
+  for (const title of [...Object.keys(scenarios), outages, withoutStatus])
+    it(title, () => assert.ifError(errors.get(title)));
 });
