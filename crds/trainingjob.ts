@@ -224,14 +224,8 @@ export type Phase = (typeof phases)[number];
 
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
 
-/** Copied from rank 0's /status. See worker/rank/telemetry and operator/trainingjob/status/progress.ts. */
-export const progress = z.object({
-  step: z.int(),
-  totalSteps: z.int(),
+const decimals = {
   loss: decimal.optional(),
-  validation: validation.optional().describe('Latest validation metrics.'),
-  best: validation.optional().describe('Validation metrics of the best model so far.'),
-  stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   samplesPerSecond: decimal.optional(),
   tokensPerSecond: decimal.optional().describe('Tokens of all ranks, including padding.'),
   modelFlopsUtilization: decimal.optional().describe("Model FLOPs per second as a fraction of the GPUs' peak (MFU)."),
@@ -245,6 +239,25 @@ export const progress = z.object({
   stepLowerBoundSeconds: decimal
     .optional()
     .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
+};
+
+/** Converts the fields that are numbers in a worker's report, and strings in the status. */
+export function mapDecimals<From, To>(
+  from: { [Name in keyof typeof decimals]?: From | undefined },
+  convert: (value: From) => To,
+) {
+  const names = Object.keys(decimals) as (keyof typeof decimals)[];
+  return Object.fromEntries(names.flatMap((name) => (from[name] === undefined ? [] : [[name, convert(from[name])]])));
+}
+
+/** Copied from rank 0's /status. See worker/rank/telemetry and operator/trainingjob/status/progress.ts. */
+export const progress = z.object({
+  step: z.int(),
+  totalSteps: z.int(),
+  ...decimals,
+  validation: validation.optional().describe('Latest validation metrics.'),
+  best: validation.optional().describe('Validation metrics of the best model so far.'),
+  stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
   sharding: z.string().max(64).optional().describe('The value of memory.sharding that the plan uses. Never Auto.'),
   network: z

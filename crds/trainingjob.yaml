@@ -1050,42 +1050,6 @@ spec:
                       type: string
                       description: A decimal number encoded as a string.
                       maxLength: 32
-                    validation:
-                      type: object
-                      description: Latest validation metrics.
-                      required:
-                        - step
-                        - metrics
-                      properties:
-                        step:
-                          type: integer
-                          format: int64
-                        metrics:
-                          type: object
-                          additionalProperties:
-                            type: string
-                            description: A decimal number encoded as a string.
-                            maxLength: 32
-                    best:
-                      type: object
-                      description: Validation metrics of the best model so far.
-                      required:
-                        - step
-                        - metrics
-                      properties:
-                        step:
-                          type: integer
-                          format: int64
-                        metrics:
-                          type: object
-                          additionalProperties:
-                            type: string
-                            description: A decimal number encoded as a string.
-                            maxLength: 32
-                    stoppedEarly:
-                      type: string
-                      description: Reason for early stopping.
-                      maxLength: 1024
                     samplesPerSecond:
                       type: string
                       description: A decimal number encoded as a string.
@@ -1122,6 +1086,42 @@ spec:
                       type: string
                       description: Lower bound on the step time, assuming an optimal all-reduce schedule.
                       maxLength: 32
+                    validation:
+                      type: object
+                      description: Latest validation metrics.
+                      required:
+                        - step
+                        - metrics
+                      properties:
+                        step:
+                          type: integer
+                          format: int64
+                        metrics:
+                          type: object
+                          additionalProperties:
+                            type: string
+                            description: A decimal number encoded as a string.
+                            maxLength: 32
+                    best:
+                      type: object
+                      description: Validation metrics of the best model so far.
+                      required:
+                        - step
+                        - metrics
+                      properties:
+                        step:
+                          type: integer
+                          format: int64
+                        metrics:
+                          type: object
+                          additionalProperties:
+                            type: string
+                            description: A decimal number encoded as a string.
+                            maxLength: 32
+                    stoppedEarly:
+                      type: string
+                      description: Reason for early stopping.
+                      maxLength: 1024
                     memory:
                       type: object
                       required:

@@ -3,6 +3,7 @@ import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import {
   apiVersion,
+  mapDecimals,
   type Progress,
   resource,
   type TrainingJobStatus,
@@ -159,19 +160,6 @@ function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): 
 
 function reported(report: WorkerReport): Reported {
   const { job, step, totalSteps, engine, weightsDigest, memory, checkpoint, validation, best, stoppedEarly } = report;
-  const numbers = {
-    loss: report.loss,
-    samplesPerSecond: report.samplesPerSecond,
-    tokensPerSecond: report.tokensPerSecond,
-    modelFlopsUtilization: report.modelFlopsUtilization,
-    gradientNorm: report.gradientNorm,
-    stepSeconds: report.stepSeconds,
-    remainingSeconds: report.remainingSeconds,
-    firstStepSeconds: report.firstStepSeconds,
-    exposedCommunicationSeconds: report.exposedCommunicationSeconds,
-    stepLowerBoundSeconds: report.stepLowerBoundSeconds,
-  };
-  const decimals = Object.entries(numbers).flatMap(([name, n]) => (n === undefined ? [] : [[name, decimal(n)]]));
   return {
     attempt: job.attempt,
     overdueCheckpointStep: report.overdueCheckpointStep,
@@ -182,7 +170,7 @@ function reported(report: WorkerReport): Reported {
     progress: {
       step,
       totalSteps,
-      ...Object.fromEntries(decimals),
+      ...mapDecimals(report, decimal),
       ...(validation === undefined ? {} : { validation: inDecimals(validation) }),
       ...(best === undefined ? {} : { best: inDecimals(best) }),
       ...(stoppedEarly === undefined ? {} : { stoppedEarly: stoppedEarly.slice(0, 1024) }),

@@ -4,7 +4,7 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
-import { computeSecondsOf, layerOperations, scaled } from '../communication/schedule/predict-step.ts';
+import { computeSecondsOf, scaled } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
 import { largestSize } from '../compile/budget/largest-size.ts';
 import { peakBytes, plannedPeakBytes } from '../compile/budget/peak.ts';
@@ -37,7 +37,6 @@ import { DevicelessCompiler } from '../engine/xla/deviceless.ts';
 import { failureOf } from '../errors/classify.ts';
 import { formatBytes } from '../format.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
-import { estimateLayerCosts } from '../graph/cost-model.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
@@ -406,9 +405,8 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     const planner = traced.withRanks({ worldSize, ranksPerPod });
     const { strategy, peakBytes } = await planner.search.choose(budgetBytes);
     const update = await planner.model(strategy);
-    const operations = isCompiled
-      ? scaled(update.operations, (gradientAccumulationSteps * computeSeconds) / computeSecondsOf(update.operations))
-      : layerOperations(estimateLayerCosts(graph, computeSeconds), update, gradientAccumulationSteps);
+    const factor = (gradientAccumulationSteps * computeSeconds) / computeSecondsOf(update.operations);
+    const operations = scaled(update.operations, factor);
     const inputs = { ...communication, ...update, worldSize, ranksPerHost, constants, device, deterministic };
     const fits = peakBytes <= budgetBytes;
     worlds.push({ ...predictWorld(operations, inputs, isCompiled), sharding: update.sharding, fits });

@@ -1045,42 +1045,6 @@ versions:
                     type: string
                     description: A decimal number encoded as a string.
                     maxLength: 32
-                  validation:
-                    type: object
-                    description: Latest validation metrics.
-                    required:
-                      - step
-                      - metrics
-                    properties:
-                      step:
-                        type: integer
-                        format: int64
-                      metrics:
-                        type: object
-                        additionalProperties:
-                          type: string
-                          description: A decimal number encoded as a string.
-                          maxLength: 32
-                  best:
-                    type: object
-                    description: Validation metrics of the best model so far.
-                    required:
-                      - step
-                      - metrics
-                    properties:
-                      step:
-                        type: integer
-                        format: int64
-                      metrics:
-                        type: object
-                        additionalProperties:
-                          type: string
-                          description: A decimal number encoded as a string.
-                          maxLength: 32
-                  stoppedEarly:
-                    type: string
-                    description: Reason for early stopping.
-                    maxLength: 1024
                   samplesPerSecond:
                     type: string
                     description: A decimal number encoded as a string.
@@ -1117,6 +1081,42 @@ versions:
                     type: string
                     description: Lower bound on the step time, assuming an optimal all-reduce schedule.
                     maxLength: 32
+                  validation:
+                    type: object
+                    description: Latest validation metrics.
+                    required:
+                      - step
+                      - metrics
+                    properties:
+                      step:
+                        type: integer
+                        format: int64
+                      metrics:
+                        type: object
+                        additionalProperties:
+                          type: string
+                          description: A decimal number encoded as a string.
+                          maxLength: 32
+                  best:
+                    type: object
+                    description: Validation metrics of the best model so far.
+                    required:
+                      - step
+                      - metrics
+                    properties:
+                      step:
+                        type: integer
+                        format: int64
+                      metrics:
+                        type: object
+                        additionalProperties:
+                          type: string
+                          description: A decimal number encoded as a string.
+                          maxLength: 32
+                  stoppedEarly:
+                    type: string
+                    description: Reason for early stopping.
+                    maxLength: 1024
                   memory:
                     type: object
                     required:

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { planBuckets } from '@hayate/worker/communication/schedule/buckets.ts';
-import { layerOperations } from '@hayate/worker/communication/schedule/predict-step.ts';
 import { predictWorld } from '@hayate/worker/communication/schedule/predict-world.ts';
+import { layerOperations } from '@hayate/worker/communication/testing/layer-operations.ts';
 import type { Scaling } from '@hayate/worker/inspect/prediction.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
 

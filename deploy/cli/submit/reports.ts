@@ -1,7 +1,7 @@
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
-import type { Progress, TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { mapDecimals, type Progress, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
   type FinalReport,
   finalReport,
@@ -49,17 +49,6 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
   const { progress, attempt } = status ?? {};
   if (progress === undefined || attempt === undefined) return undefined;
   const { step, totalSteps, engine = '', weightsDigest, validation, best, stoppedEarly, network } = progress;
-  const fields = Object.entries({
-    loss: progress.loss,
-    samplesPerSecond: progress.samplesPerSecond,
-    tokensPerSecond: progress.tokensPerSecond,
-    modelFlopsUtilization: progress.modelFlopsUtilization,
-    stepSeconds: progress.stepSeconds,
-    remainingSeconds: progress.remainingSeconds,
-    firstStepSeconds: progress.firstStepSeconds,
-    exposedCommunicationSeconds: progress.exposedCommunicationSeconds,
-    stepLowerBoundSeconds: progress.stepLowerBoundSeconds,
-  }).flatMap(([name, text]) => (text === undefined ? [] : [[name, Number(text)]]));
   const job = { uid: metadata.uid, attempt };
   const more = {
     ...(weightsDigest !== undefined && { weightsDigest }),
@@ -73,7 +62,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
       network: { ...network, busBytesPerSecond: Number(network.busBytesPerSecond) },
     }),
   };
-  return { job, step, totalSteps, engine, ...Object.fromEntries(fields), ...more };
+  return { job, step, totalSteps, engine, ...mapDecimals(progress, Number), ...more };
 }
 
 function inNumbers({ step, metrics }: NonNullable<Progress['validation']>): ReportedValidation {

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
@@ -51,7 +52,7 @@ export class ReportReader {
   /** Starts polling `source`. If it is undefined, stops polling but keeps the latest report. */
   follow(key: string, source: ReportSource | undefined): void {
     const known = this.#followed.get(key);
-    if (isSame(known?.source, source)) return;
+    if (isDeepStrictEqual(known?.source, source)) return;
     known?.cancel();
     const followed: Followed = { source, latest: known?.latest, cancel: () => undefined };
     this.#followed.set(key, followed);
@@ -99,18 +100,6 @@ export class ReportReader {
     followed.latest = report;
     this.#options.onReport(key);
   }
-}
-
-function isSame(left: ReportSource | undefined, right: ReportSource | undefined): boolean {
-  return (
-    left?.uid === right?.uid &&
-    left?.attempt === right?.attempt &&
-    left?.address === right?.address &&
-    left?.port === right?.port &&
-    left?.fallback?.address === right?.fallback?.address &&
-    left?.fallback?.port === right?.fallback?.port &&
-    left?.isStarting === right?.isStarting
-  );
 }
 
 /** Fetches a report. Returns undefined if the request fails or the report is not from this job and attempt. */

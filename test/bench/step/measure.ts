@@ -1,11 +1,7 @@
 import { mergeConstants } from '../../../worker/communication/calibrate.ts';
 import type { TrainedVariable } from '../../../worker/communication/schedule/buckets.ts';
-import {
-  type Layer,
-  layerOperations,
-  lowerBoundForLink,
-  predictUpdate,
-} from '../../../worker/communication/schedule/predict-step.ts';
+import { type Layer, lowerBoundForLink, predictUpdate } from '../../../worker/communication/schedule/predict-step.ts';
+import { layerOperations } from '../../../worker/communication/testing/layer-operations.ts';
 import type { LinkConstants } from '../../../worker/communication/types.ts';
 import { median } from '../document.ts';
 import type { RankProcess } from '../ranks.ts';

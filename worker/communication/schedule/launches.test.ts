@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { layerOperations } from '../testing/layer-operations.ts';
 import { allReduceSeconds, busBytes } from './cost.ts';
 import { type LaunchInputs, planLaunches, smallChunkBytes } from './launches.ts';
 import { stepLowerBound } from './lower-bound.ts';
 import { planAllReduce } from './plan.ts';
-import { layerOperations, predictUpdate } from './predict-step.ts';
+import { predictUpdate } from './predict-step.ts';
 
 const seconds = (max: number) => fc.integer({ min: 0, max: 1000 }).map((count) => (count * max) / 1000);
 const inputs = fc

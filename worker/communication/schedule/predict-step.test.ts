@@ -1,17 +1,11 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { layerOperations } from '../testing/layer-operations.ts';
 import type { AllReducePlan, LinkConstants } from '../types.ts';
 import { planBuckets } from './buckets.ts';
 import { allReduceSeconds } from './cost.ts';
 import { planAllReduce } from './plan.ts';
-import {
-  type Layer,
-  layerOperations,
-  lowerBoundForLink,
-  type Operation,
-  predictUpdate,
-  withoutOverlap,
-} from './predict-step.ts';
+import { type Layer, lowerBoundForLink, type Operation, predictUpdate, withoutOverlap } from './predict-step.ts';
 import { predictWorld } from './predict-world.ts';
 
 const mib = 2 ** 20;
