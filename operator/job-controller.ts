@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { labels } from '@hayate/crds/worker-config.ts';
 import { watchJobs } from './job-metrics.ts';
 import type { KubeClient } from './kube/client.ts';
 import type { Clock } from './kube/clock.ts';
@@ -220,9 +221,11 @@ function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts)
     isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
+/** An orphaned pod has only its label, and may still need its finalizer removed. */
 function jobKeyOf(object: KubeObject): string | undefined {
-  const owner = controllerOf(object);
-  return owner?.kind === 'TrainingJob' ? `${object.metadata.namespace ?? ''}/${owner.name}` : undefined;
+  const { namespace = '', labels: own, finalizers } = object.metadata;
+  const { kind, name } = controllerOf(object) ?? { kind: finalizers && 'TrainingJob', name: own?.[labels.job] };
+  return kind === 'TrainingJob' && name ? `${namespace}/${name}` : undefined;
 }
 
 function reflectorOptions(options: ControllerOptions, resource: Resource): Omit<ReflectorOptions<KubeObject>, 'trim'> {

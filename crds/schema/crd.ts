@@ -85,8 +85,6 @@ export function trainingJobCrd(): CustomResourceDefinition {
                 status: {
                   ...toStructural(trainingJobStatus),
                   description: 'Observed state of the job. Written by the operator.',
-                  // kstatus takes an object without a status for healthy.
-                  default: { observedGeneration: 0 },
                 },
               },
               'x-kubernetes-validations': [...rootRules],

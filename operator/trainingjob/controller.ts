@@ -34,7 +34,9 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const inTurn = takingTurns();
   return async (key, signal) => {
     const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key), reports.success(key));
-    const orphans = caches.pods.indexed(key).filter((pod) => controllerOf(pod)?.uid !== observed?.identity.uid);
+    const orphans = caches.pods
+      .indexed(key)
+      .filter((pod) => !observed || controllerOf(pod)?.uid !== observed.identity.uid);
     const stuck = await execute(removeFinalizers(orphans), orphans[0]?.metadata.namespace ?? '', api, signal);
     if (observed === undefined) {
       reports.forget(key);

@@ -40,7 +40,7 @@ function planSpec(observed: Observed, settings: PlanSettings): Plan {
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
-  if (settings.jobDefaults !== undefined && status.defaults === undefined && !status.observedGeneration)
+  if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejecting(observed.problems);
   const isStopped = isFinished(status) || job.spec.suspend;

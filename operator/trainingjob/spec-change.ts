@@ -18,7 +18,7 @@ const specFields: Readonly<Record<string, string>> = {
  * @param worker a pod of the current attempt
  */
 export function specChangeEvents({ status, identity }: Observed, job: Job, worker?: Pod): EventContent[] {
-  if ((status.observedGeneration || job.generation) >= job.generation) return [];
+  if ((status.observedGeneration ?? job.generation) >= job.generation) return [];
   if (isFinished(status)) {
     const stays = 'the job has finished, so only changes to spec.cleanup have an effect';
     const advice = `to continue training, apply the job under another name with checkpoint.resumeFrom: ${identity.name}`;

@@ -1326,8 +1326,6 @@ versions:
                 type: string
                 format: date-time
             description: Observed state of the job. Written by the operator.
-            default:
-              observedGeneration: 0
         x-kubernetes-validations:
           - rule: size(self.metadata.name) <= 45
             message: metadata.name must be no longer than 45 characters, since pod names are derived from it

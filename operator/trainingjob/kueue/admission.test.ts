@@ -125,6 +125,8 @@ describe('a job in a Kueue queue', () => {
     assert.deepEqual([cluster.status.attempt, kueue.workload.status?.unhealthyNodes], [1, [{ name: 'faulty' }]]);
     kueue.patch({ status: { conditions } });
     wait(20);
+    assert.equal(cluster.status.attempt, 1, 'the outage has used up the time of the search');
+    wait(20);
     assert.deepEqual([cluster.status.attempt, kueue.workload.status?.unhealthyNodes], [2, []]);
   });
 

@@ -22,7 +22,7 @@ export function withOutcomeKept(observed: Observed, plan: Plan): Plan {
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
   if (!isStopping || !(isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false))))
     return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };
-  const zero = pods.find((pod) => indexOf(pod) === 0 && pod.status?.phase === 'Running');
+  const zero = pods.find((pod) => indexOf(pod) === 0 && /Running|Succeeded/.test(pod.status?.phase ?? ''));
   if (zero === undefined || conditionOf(status, 'Admitted') === undefined) return plan;
   const actions = plan.actions.map((action) =>
     action.kind === 'deletePod' && action.name === zero.metadata.name && action.graceSeconds === undefined

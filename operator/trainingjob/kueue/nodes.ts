@@ -9,7 +9,7 @@ import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
 import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt } from '../status/end-attempt.ts';
-import { awaitsReplacement, evict, replaceNode } from './workload-status.ts';
+import { evict, pendingRequest, replaceNode } from './workload-status.ts';
 
 /* Keeps an admitted job off the nodes that it cannot use. See docs/design/operator-and-recovery.md. */
 
@@ -47,10 +47,11 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   if (faulty !== undefined && isBetween) {
     const note = `; Kueue is replacing node ${faulty}`;
     const isTimed = marked.length > 0 && unwanted.includes(faulty);
-    const [searchMs, outageMs] = [replacementMs, job.spec.limits.startupSeconds * 1000].map((ms) =>
-      isTimed ? observed.timeLeft('replacement', ms) : ms,
-    );
-    const leftMs = awaitsReplacement(workload) ? Math.max(searchMs!, outageMs!) : searchMs!;
+    const timeLeft = (name: string, ms: number) => (isTimed ? observed.timeLeft(name, ms) : ms);
+    // The search begins with Kueue's first answer, so that an outage does not use up its time.
+    const pending = pendingRequest(workload);
+    const searchMs = pending === 'first' ? 0 : timeLeft('replacement', replacementMs);
+    const leftMs = pending ? timeLeft('answer', job.spec.limits.startupSeconds * 1000) : searchMs;
     if (leftMs > 0) {
       const request = kept.length === 0 ? replaceNode(workload, faulty, nowMs) : update;
       return { plan: waking(paused(observed, plan), leftMs), update: request, note };

@@ -83,21 +83,22 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
   };
 }
 
-const replacing = 'Waiting for a replacement of node';
+const requests = { first: 'Waiting for a replacement of a node', further: 'Waiting for another replacement of a node' };
 
 /**
  * Asks Kueue to replace a node. Kueue rewrites the message of the reservation when it answers, which is its only trace
  * if it chooses the same node again.
  */
 export function replaceNode(workload: Workload, name: string, nowMs: number): object {
-  const conditions = conditionsWith(workload, nowMs, [
-    ['QuotaReserved', true, 'QuotaReserved', `${replacing} ${name}`],
-  ]);
+  const message = workload.status?.unhealthyNodes?.length ? requests.further : requests.first;
+  const conditions = conditionsWith(workload, nowMs, [['QuotaReserved', true, 'QuotaReserved', message]]);
   return { conditions, unhealthyNodes: [{ name }] };
 }
 
-export function awaitsReplacement(workload: Workload): boolean {
-  return trueCondition(workload, 'QuotaReserved')?.message.startsWith(replacing) === true;
+/** The request of {@link replaceNode} that Kueue has not answered. */
+export function pendingRequest(workload: Workload): 'first' | 'further' | undefined {
+  const { message } = trueCondition(workload, 'QuotaReserved') ?? {};
+  return (['first', 'further'] as const).find((request) => requests[request] === message);
 }
 
 /** Without this condition, Kueue's `waitForPodsReady` evicts the Workload after its timeout. */

@@ -373,7 +373,6 @@ const scenarios: Record<string, Scenario> = {
 };
 
 const outages = 'succeeds, or loses its pods with its deletion, if its export ends while the operator is down';
-const withoutStatus = 'is in progress for Helm until the operator has seen it';
 
 describe('a job in a busy queue', () => {
   const errors = new Map<string, unknown>();
@@ -410,8 +409,9 @@ describe('a job in a busy queue', () => {
       },
       { apiVersion, kind: 'WorkloadPriorityClass', metadata: { name: 'urgent' }, value: 100 },
     );
-    const [unattended, deleted] = [new Tenant('unattended'), new Tenant('deleted')];
-    const filling = [unattended, deleted].map(async (tenant) => {
+    const [unattended, deleted, orphaned] = [new Tenant('unattended'), new Tenant('deleted'), new Tenant('orphaned')];
+    const exporting = [unattended, deleted, orphaned];
+    const filling = exporting.map(async (tenant) => {
       await tenant.create({ nodes: 2, quota: 16 });
       await tenant.fill(8, patient);
     });
@@ -433,20 +433,19 @@ describe('a job in a busy queue', () => {
     await Promise.all([restart(), ...prepared.map(({ title, tenant, disturb }) => attempt(title, tenant, disturb))]);
 
     await attempt(outages, unattended, async () => {
-      await Promise.all([unattended, deleted].map((tenant) => tenant.preemptDuringExport()));
+      await Promise.all(exporting.map((tenant) => tenant.preemptDuringExport()));
       await stop(operator);
-      await Promise.all([unattended, deleted].map((tenant) => tenant.finishExport()));
+      await Promise.all(exporting.map((tenant) => tenant.finishExport()));
       await kubectl('delete', 'trainingjob', 'old', '--namespace', deleted.name);
+      await kubectl('delete', 'trainingjob', 'old', '--namespace', orphaned.name, '--cascade=orphan');
       await unattended.until('the exit', () => unattended.worker(0)?.metadata.deletionGracePeriodSeconds !== 600);
       operator = await spawnOperator('auto');
       await Promise.all([unattended, deleted].map((tenant) => tenant.untilRunning('urgent')));
       assert.partialDeepStrictEqual(unattended.status(), { phase: 'Succeeded', attempt: 1 });
-      await deleted.until('the removal of all pods', () => unattended.pods().length + deleted.pods().length === 0);
+      await deleted.until('the removal of rank 0', () => exporting.every((tenant) => !tenant.worker(0)));
     });
 
     await stop(operator);
-    const unseen = new Tenant('default');
-    await attempt(withoutStatus, unseen, () => assert.rejects(unseen.helmUpgrade('3s'), /status: InProgress/));
     const command = /^kubectl (delete pods,workloads.*)$/m.exec(readFileSync('docs/guides/install.md', 'utf8'))![1]!;
     nodes.stopped.clear();
     await kubectl(...command.split(' '), '--wait=false');
@@ -457,6 +456,5 @@ describe('a job in a busy queue', () => {
   });
   after(() => Promise.all([stop(operator), stop(kueue), workloads.close()]));
 
-  for (const title of [...Object.keys(scenarios), outages, withoutStatus])
-    it(title, () => assert.ifError(errors.get(title)));
+  for (const title of [...Object.keys(scenarios), outages]) it(title, () => assert.ifError(errors.get(title)));
 });
