@@ -25,6 +25,11 @@ export const fixture = (name: string) => join(import.meta.dirname, 'fixtures', n
 export interface Case {
   model: string;
   learningRate: number;
+  /**
+   * AdamW's. Default: 1e-5. A weight whose exact gradient is 0, such as a bias that the next batch normalization
+   * cancels, needs a larger one, because AdamW divides its rounding error by epsilon.
+   */
+  epsilon?: number;
   targetModules?: 'all-linear' | string[];
   modulesToSave?: string[];
   /** Adds a cosine schedule, and weight decay as in the Trainer. */
@@ -56,6 +61,7 @@ export async function start(program: TrainingProgram, engine: Engine, parameters
 export async function programOf({
   model,
   learningRate,
+  epsilon = 1e-5,
   targetModules,
   modulesToSave,
   recipe,
@@ -77,7 +83,7 @@ export async function programOf({
     optimizer: () => ({
       kind: 'adamw',
       learningRate,
-      epsilon: 1e-5,
+      epsilon,
       ...(recipe && {
         learningRate: { peak: learningRate, decay: 'cosine' },
         weightDecay: { rate: 2, except: 'vectors' },

@@ -83,12 +83,12 @@ def fine_tune(case):
         if isinstance(module, torch.nn.BatchNorm2d):
             module.train().register_forward_hook(remove_bessel_correction)
     _, labels = batch_of(model.config, case.get("length", 8))
-    optimizer = torch.optim.AdamW(model.parameters(), lr=case["learningRate"], eps=1e-5)
+    optimizer = torch.optim.AdamW(model.parameters(), lr=case["learningRate"], eps=case.get("epsilon", 1e-5))
     schedule = transformers.get_constant_schedule(optimizer)
     if case.get("recipe"):
         decayed = transformers.Trainer.get_decay_parameter_names(None, model)
         groups = [{"params": [weight], "weight_decay": 2.0 * (name in decayed)} for name, weight in model.named_parameters()]
-        optimizer = torch.optim.AdamW(groups, lr=case["learningRate"], eps=1e-5)
+        optimizer = torch.optim.AdamW(groups, lr=case["learningRate"], eps=case.get("epsilon", 1e-5))
         schedule = transformers.get_cosine_schedule_with_warmup(optimizer, 0, 3)
     losses = []
     for _ in range(3):
