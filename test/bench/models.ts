@@ -1,6 +1,6 @@
 import { fileURLToPath } from 'node:url';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { loadProgram, type ProgramSource } from '../../worker/program/load.ts';
-import { isRecord } from '../../worker/program/options.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 import { integerOption } from './document.ts';
 
@@ -62,7 +62,7 @@ export function chosenModels({ model }: ModelValues): Model[] {
 export function parametersOption(text = '{}'): Readonly<Record<string, unknown>> {
   try {
     const parsed: unknown = JSON.parse(text);
-    if (isRecord(parsed)) return parsed;
+    if (isObject(parsed)) return parsed;
   } catch {
     // Reported below.
   }

@@ -1,6 +1,6 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
-import { isRecord } from '../program/options.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { type Architecture, architectures } from './architectures/architecture.ts';
 import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
@@ -92,7 +92,7 @@ export function quantizedError(name: string): ProgramError {
 export function parseJson(model: string, file: string, content: Buffer): Json {
   try {
     const json = parseBoundedJson(content.toString('utf8'));
-    if (isRecord(json)) return json;
+    if (isObject(json)) return json;
     throw new Error('expected an object');
   } catch (error) {
     throw modelError(model, `${file} is invalid: ${(error as Error).message}`);

@@ -1,4 +1,4 @@
-import { isRecord } from '../program/options.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
@@ -36,7 +36,7 @@ export const multimodalModels = new Map<unknown, Multimodal>(
 
 export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head)\./.test(key);
 
-const textOf = ({ text_config: text }: Json): Json => (isRecord(text) ? text : {});
+const textOf = ({ text_config: text }: Json): Json => (isObject(text) ? text : {});
 
 /** The config.json that the text model would have on its own. Other models' are unchanged. */
 export function textConfig(json: Json): Json {

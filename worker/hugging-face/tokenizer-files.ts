@@ -1,10 +1,10 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { openFile } from '../data/shards/files.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
 import { openTokenizer, type PrependScheme, sourceOf } from '../data/text/tokenizer.ts';
 import { maxBytesOf, openRepository } from '../hub/repository.ts';
 import { readAtMost } from '../io/http.ts';
 import { readConfined } from '../io/local-files.ts';
-import { isRecord } from '../program/options.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
 
@@ -35,7 +35,7 @@ export async function pretrainedTokenizer(paths: Paths, { name, settings }: Pars
   }
   const specialTokens: Record<string, string> = {};
   for (const [key, value] of Object.entries(config)) {
-    const token = isRecord(value) ? value['content'] : value;
+    const token = isObject(value) ? value['content'] : value;
     if (key.endsWith('_token') && typeof token === 'string') specialTokens[key] = token;
   }
   const eosToken = specialTokens['eos_token'];
@@ -98,8 +98,8 @@ function prependSchemeOf({ tokenizer_class, add_prefix_space, legacy }: Json): P
 
 function templateOf(paths: Paths, { chat_template: given }: Json): string | undefined {
   if (paths.has(templateFile)) return String(read(paths, templateFile));
-  const named: unknown = Array.isArray(given) && given.find((each) => isRecord(each) && each['name'] === 'default');
-  const template = isRecord(named) ? named['template'] : given;
+  const named: unknown = Array.isArray(given) && given.find((each) => isObject(each) && each['name'] === 'default');
+  const template = isObject(named) ? named['template'] : given;
   return typeof template === 'string' ? template : undefined;
 }
 

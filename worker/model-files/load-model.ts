@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { type Cells, type CsvEncoding, encodeFeatures, isEncoding } from '../data/csv/encoding.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import type { ModelMetadata } from '../graph/saved-model.ts';
-import { isRecord } from '../program/options.ts';
 import type { Preprocessing } from '../program/pixels.ts';
 import { textOf } from '../program/program-error.ts';
 
@@ -78,7 +78,7 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
     if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
     // The raw values of a row can have the length of the model's input, and would then skip the scaling.
-    if (csv !== undefined && (isList || !isRecord(sample)))
+    if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
     const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);
     if (values.length !== size) throw new TypeError(`it has ${values.length} values, but the model needs ${size}`);

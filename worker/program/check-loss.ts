@@ -1,8 +1,9 @@
 import { isAsyncFunction } from 'node:util/types';
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { builtinLoss, builtinLosses, isCrossEntropy, isLossName, lossNames } from './loss-names.ts';
-import { always, didYouMean, isRecord, matching, mustBe, nonNegative, options, select } from './options.ts';
+import { always, didYouMean, matching, mustBe, nonNegative, options, select } from './options.ts';
 
 /**
  * Loss names from PyTorch and `tf.losses`, without the "loss" suffix. They are used for hints and not accepted as
@@ -43,7 +44,7 @@ const withOptions = options({
     if (loss[key] !== undefined) context.addIssue({ code: 'custom', path: [key], message: 'needs a cross entropy' });
 }, always);
 
-const single = select((loss) => (isRecord(loss) ? withOptions : fn));
+const single = select((loss) => (isObject(loss) ? withOptions : fn));
 
 /** Schema of a program's `loss`. */
 export const lossSchema = select((loss) => {

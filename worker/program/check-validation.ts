@@ -1,7 +1,8 @@
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { builtinLosses, isLossName } from './loss-names.ts';
-import { always, callable, integer, isRecord, matching, mustBe, nonNegative, options, select } from './options.ts';
+import { always, callable, integer, matching, mustBe, nonNegative, options, select } from './options.ts';
 
 const names = [
   'accuracy',
@@ -48,7 +49,7 @@ export const validationSchema = options({
   data: callable('must be a function that returns the validation data'),
   everySteps: integer(1).optional(),
   everyEpochs: integer(1).optional(),
-  metrics: select((metrics) => (isRecord(metrics) ? z.record(z.string(), list) : list)).optional(),
+  metrics: select((metrics) => (isObject(metrics) ? z.record(z.string(), list) : list)).optional(),
   monitor: z.string(mustBe('the name of a metric')).optional(),
   mode: z.enum(['min', 'max'], mustBe('min or max')).optional(),
   patience: integer(1).optional(),

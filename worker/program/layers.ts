@@ -1,4 +1,5 @@
 import { createRequire } from 'node:module';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { LayersModel, SymbolicTensor as TfSymbolicTensor } from '../engine/tf.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
@@ -9,7 +10,7 @@ import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-em
 import type * as registered from '../engine/tfjs/layers/register.ts';
 import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
 import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
-import { integer, isRecord, matching, mustBe, optionProblems, options, select } from './options.ts';
+import { integer, matching, mustBe, optionProblems, options, select } from './options.ts';
 
 export type {
   GatedDeltaRuleOptions,
@@ -80,7 +81,7 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     scale: positive.optional(),
     qkNorm: options(rmsNorm).optional(),
     rotary: select((value) =>
-      isRecord(value) && 'frequencies' in value
+      isObject(value) && 'frequencies' in value
         ? options({
             frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
             scale: positive.optional(),
@@ -214,7 +215,7 @@ const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional
 const rmsNorm = { epsilon: positive.optional(), zeroCentered: flag };
 const lora = { rank: integer(1), alpha: positive.optional(), dropout };
 const initializer = matching(
-  (value) => isRecord(value) && 'apply' in value,
+  (value) => isObject(value) && 'apply' in value,
   mustBe('an initializer such as tf.initializers.heNormal({})'),
 ).optional();
 const common = {

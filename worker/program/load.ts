@@ -1,6 +1,7 @@
 import { existsSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { z } from 'zod';
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
@@ -8,7 +9,7 @@ import { applyNetworkSettings } from '../io/network.ts';
 import { lossSchema } from './check-loss.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
-import { callable, isRecord, matching, optionProblems, options } from './options.ts';
+import { callable, matching, optionProblems, options } from './options.ts';
 import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
 import { provideToPrograms } from './provided-packages.ts';
 import { withMathRandom } from './seeded-random.ts';
@@ -48,7 +49,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   const problems: string[] = [];
   const { value: program } = await withMathRandom(seed, 'module', () => importDefault(file, problems));
   if (source.builtin !== undefined) {
-    if (isRecord(program) && 'modelType' in program) return loadBuiltin(source.builtin);
+    if (isObject(program) && 'modelType' in program) return loadBuiltin(source.builtin);
     const advice = 'write `export default defineArchitecture({ … })`';
     throw new ProgramError('notAProgram', `${file} is not an architecture; ${advice}`);
   }
@@ -133,7 +134,7 @@ function problemsOf(program: unknown): string[] {
 const programSchema = options(
   {
     // Not instanceof: a program may bring its own copy of zod.
-    parameters: matching((value) => isRecord(value) && 'safeParse' in value, 'must be a zod schema').optional(),
+    parameters: matching((value) => isObject(value) && 'safeParse' in value, 'must be a zod schema').optional(),
     model: callable('must be a function: (tf) => tf.sequential(…)'),
     optimizer: callable("must be a function: () => ({ kind: 'adam', learningRate: 0.001 })"),
     data: callable('must be a function: () => ({ numSamples, x, y })'),

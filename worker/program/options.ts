@@ -1,4 +1,5 @@
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { textOf } from './program-error.ts';
 
@@ -24,11 +25,8 @@ export const nonNegative = z.number(mustBe('a number of at least 0')).min(0);
 export const integer = (min: number) =>
   matching((value) => Number.isInteger(value) && Number(value) >= min, mustBe(`an integer of at least ${min}`));
 
-export const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null && !Array.isArray(value);
-
 /** Runs an object's refinement even if a field is invalid, so that all problems are reported at once. */
-export const always = { when: ({ value }: { value: unknown }) => isRecord(value) };
+export const always = { when: ({ value }: { value: unknown }) => isObject(value) };
 
 /** A union that reports only the issues of the branch that `choose` returns; `z.union` reports those of all. */
 export const select = (choose: (value: unknown) => z.ZodType) =>

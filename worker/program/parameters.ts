@@ -1,7 +1,8 @@
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
-import { isRecord, optionProblems } from './options.ts';
+import { optionProblems } from './options.ts';
 import { ConfigurationError, callProgram, ProgramError } from './program-error.ts';
 
 /**
@@ -53,7 +54,7 @@ function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string):
   if (innerType !== undefined) return unknownKeys(innerType, given, path);
   if (element !== undefined && Array.isArray(given))
     return given.flatMap((each, at) => unknownKeys(element, each, `${path}.${at}`));
-  if (!isRecord(shape) || !isRecord(given)) return [];
+  if (!isObject(shape) || !isObject(given)) return [];
   const known = Object.keys(shape);
   return Object.entries(given).flatMap(([key, value]) => {
     if (known.includes(key)) return unknownKeys(shape[key]!, value, `${path}.${key}`);

@@ -1,4 +1,4 @@
-/** Generates the worker's protobuf code and WASM kernels. With `--check`, fails if they are out of date. */
+/** Writes the generated files. With `--check`, fails if they are out of date. */
 
 import { execFileSync } from 'node:child_process';
 import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -6,10 +6,13 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
 import { main as compile } from 'assemblyscript/asc';
+import { chartFiles } from '../../../charts/generated-files.ts';
+import { valuesSchema } from '../../../charts/values-files.ts';
+import { referencePages } from '../docs/references.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
-const current = (file: string) => readOptional(path.join(root, file));
-const wanted = new Map([
+const stale = [
+  ...Object.entries({ ...chartFiles, ...referencePages(valuesSchema()) }),
   ...protocols(),
   await kernel(
     'worker/communication/reduce/tree-sum.as',
@@ -17,19 +20,16 @@ const wanted = new Map([
     '--importMemory --sharedMemory --maximumMemory 65536 --enable simd,threads,bulk-memory',
   ),
   await kernel('worker/engine/nf4.as', 'nf4Wasm', '--initialMemory 1 --enable simd'),
-]);
+].filter(([file, text]) => readOptional(path.join(root, file)) !== text);
 
-if (process.argv.includes('--check')) {
-  const stale = [...wanted].filter(([file, text]) => current(file) !== text).map(([file]) => file);
-  if (stale.length > 0) {
-    console.error(`out of date: ${stale.join(', ')}; run \`npm run generate\` and commit them.`);
-    process.exitCode = 1;
-  }
-} else {
-  for (const [file, text] of wanted) {
+if (!process.argv.includes('--check')) {
+  for (const [file, text] of stale) {
     mkdirSync(path.dirname(path.join(root, file)), { recursive: true });
-    if (current(file) !== text) writeFileSync(path.join(root, file), text);
+    writeFileSync(path.join(root, file), text);
   }
+} else if (stale.length > 0) {
+  console.error(`out of date: ${stale.map(([file]) => file).join(', ')}; run \`npm run generate\` and commit them.`);
+  process.exitCode = 1;
 }
 
 /** Compiles each directory's .proto files into its `generated/` subdirectory. */

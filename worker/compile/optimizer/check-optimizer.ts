@@ -1,16 +1,8 @@
 import { nearest } from '@hayate/crds/nearest.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { OptimizerOptions } from '../../program/define.ts';
-import {
-  didYouMean,
-  integer,
-  isRecord,
-  mustBe,
-  nonNegative,
-  optionProblems,
-  options,
-  select,
-} from '../../program/options.ts';
+import { didYouMean, integer, mustBe, nonNegative, optionProblems, options, select } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 
 const positive = z.number(mustBe('a number above 0')).positive().optional();
@@ -24,7 +16,7 @@ const schedule = options({
   peak: nonNegative,
   warmupSteps: integer(0).optional(),
   warmupRatio: z.number(mustBe('a number from 0 to 1')).min(0).max(1).optional(),
-  decay: select((decay) => (isRecord(decay) ? stepDecay : namedDecay)).optional(),
+  decay: select((decay) => (isObject(decay) ? stepDecay : namedDecay)).optional(),
   totalSteps: integer(0).optional(),
   end: amount,
 });
@@ -35,13 +27,13 @@ const weightDecay = options({
 });
 
 const shared = {
-  learningRate: select((rate) => (typeof rate === 'function' ? z.function() : isRecord(rate) ? schedule : nonNegative)),
+  learningRate: select((rate) => (typeof rate === 'function' ? z.function() : isObject(rate) ? schedule : nonNegative)),
   clip: select((clip) =>
-    isRecord(clip) && Object.keys(clip).length === 1 && !Object.values(clip).includes(undefined)
+    isObject(clip) && Object.keys(clip).length === 1 && !Object.values(clip).includes(undefined)
       ? options({ value: positive, norm: positive, globalNorm: positive })
       : z.never(mustBe('one of { value }, { norm } and { globalNorm }')),
   ).optional(),
-  weightDecay: select((decay) => (isRecord(decay) ? weightDecay : nonNegative)).optional(),
+  weightDecay: select((decay) => (isObject(decay) ? weightDecay : nonNegative)).optional(),
   gradientAccumulationSteps: integer(1).optional(),
 };
 const moments = { beta1: fraction, beta2: fraction, epsilon: amount };
@@ -73,7 +65,7 @@ export function checkOptimizer(returned: unknown): OptimizerOptions {
     const advice = 'training several networks alternately with separate optimizers is not supported yet';
     throw new ProgramError('badOptimizer', `${expected}, one for all weights; ${advice}`);
   }
-  if (!isRecord(returned)) throw new ProgramError('badOptimizer', `${expected}, not ${textOf(returned)}`);
+  if (!isObject(returned)) throw new ProgramError('badOptimizer', `${expected}, not ${textOf(returned)}`);
   const { kind, ...given } = returned;
   if (kind === 'lamb') {
     const advice = "use kind: 'adamw' and tune its learning rate again, or finish the job with Hayate 0.2";
@@ -86,7 +78,7 @@ export function checkOptimizer(returned: unknown): OptimizerOptions {
   }
   const advice = (key: string) => translations.get(key.replaceAll('_', '').toLowerCase());
   const problems = optionProblems(options({ ...shared, ...optimizers[known] }, { subject: known, advice }), given);
-  const { warmupSteps, warmupRatio } = isRecord(given['learningRate']) ? given['learningRate'] : {};
+  const { warmupSteps, warmupRatio } = isObject(given['learningRate']) ? given['learningRate'] : {};
   if (warmupSteps !== undefined && warmupRatio !== undefined) problems.push('set warmupSteps or warmupRatio, not both');
   if (problems.length > 0) {
     throw new ProgramError('badOptimizer', `optimizer returned wrong settings: ${problems.join('; ')}`);

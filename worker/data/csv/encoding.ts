@@ -1,4 +1,4 @@
-import { isRecord } from '../../program/options.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../program/program-error.ts';
 import { normalizedLabel } from '../text/documents.ts';
 
@@ -34,7 +34,7 @@ export type Column = CsvEncoding['target'];
 export type Cells = Readonly<Record<string, unknown>>;
 
 export const isEncoding = (value: unknown): value is CsvEncoding =>
-  isRecord(value) && Array.isArray(value['features']) && isRecord(value['target']);
+  isObject(value) && Array.isArray(value['features']) && isObject(value['target']);
 
 export const widthOf = (column: Column): number => ('categories' in column ? column.categories.length : 1);
 

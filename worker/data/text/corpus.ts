@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto';
 import { appendFileSync, closeSync, openSync, readFileSync, readSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { isRecord } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
@@ -299,7 +299,7 @@ function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: 
 }
 
 function missingColumn([standard, name]: [string, string], { file, value }: Row): ProgramError {
-  const advice = isRecord(value) ? `set it to one of ${textOf(Object.keys(value))}` : 'remove it, as the file has none';
+  const advice = isObject(value) ? `set it to one of ${textOf(Object.keys(value))}` : 'remove it, as the file has none';
   return new ProgramError('badBatch', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
 }
 

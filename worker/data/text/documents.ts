@@ -1,4 +1,4 @@
-import { isRecord } from '../../program/options.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import { flagOf, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
 import { maxRowBytes } from './rows.ts';
@@ -74,7 +74,7 @@ export class Cells {
 
   /** @param row a string is the column `text` */
   constructor(row: unknown, { columns = {} }: RowFormat) {
-    if (typeof row !== 'string' && !isRecord(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
+    if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
     this.#row = typeof row === 'string' ? { text: row } : row;
     this.#columns = columns;
   }
@@ -137,7 +137,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   if (column !== undefined) return Array.isArray(cells.peek(column)) ? 'messages' : 'text';
   const formatWith = (has: (column: string) => boolean) => {
     // Beside ShareGPT's answers, the messages are only the prompt.
-    if ((has('messages') || has('conversations')) && !isRecord(cells.peek('chosen'))) return 'messages';
+    if ((has('messages') || has('conversations')) && !isObject(cells.peek('chosen'))) return 'messages';
     if (has('prompt') && cells.has('completion')) return 'prompt-completion';
     if (has('instruction') && cells.has('output')) return 'alpaca';
     return has('text') ? 'text' : undefined;
@@ -244,7 +244,7 @@ export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
 const isChat = (cell: unknown) =>
   typeof cell === 'string'
     ? /^\[\s*\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
-    : Array.isArray(cell) || isRecord(cell);
+    : Array.isArray(cell) || isObject(cell);
 
 /** @param role that of a cell which is only text. Default: such a cell is invalid. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
@@ -263,9 +263,9 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   else if (first.role !== 'system' && cells.peek('system'))
     turns.unshift({ message: { role: 'system', content: cells.text('system') }, isTrained });
   const others = jsonOf(cells.get('chat_template_kwargs')) ?? {};
-  if (!isRecord(others)) throw cells.error('chat_template_kwargs', 'is not an object');
+  if (!isObject(others)) throw cells.error('chat_template_kwargs', 'is not an object');
   // ShareGPT lists only the functions' schemas.
-  const isBare = (tool: unknown) => cells.has('conversations') && isRecord(tool) && !('function' in tool);
+  const isBare = (tool: unknown) => cells.has('conversations') && isObject(tool) && !('function' in tool);
   const tools = cells
     .list('tools')
     .map(jsonOf)

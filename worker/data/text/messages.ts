@@ -1,5 +1,5 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { isRecord } from '../../program/options.ts';
 import { textOf } from '../../program/program-error.ts';
 
 /** In the form of transformers, whichever form the data has. */
@@ -59,7 +59,7 @@ export function splitReasoning(text: string): { reasoning: string; answer: strin
  * @param name such as `message 2`
  */
 export function turnOf(given: unknown, name: string): Turn {
-  if (!isRecord(given)) throw new Error(`${name} is not an object with a role and a content`);
+  if (!isObject(given)) throw new Error(`${name} is not an object with a role and a content`);
   const fields = Object.fromEntries(Object.entries(given).filter(([, each]) => each !== null));
   const take = (...keys: string[]) => {
     const key = keys.find((each) => each in fields) ?? '';
@@ -112,9 +112,9 @@ const partKinds = new Map<unknown, 'text' | 'thought'>([
 function contentOf(content: unknown = '', name: string): { text: string; thought: string; calls: unknown[] } {
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
-    const { type = 'text', text, thinking, value } = isRecord(part) ? part : ({ text: part } as Fields);
+    const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
     // Such as the result of a tool, of which only one field would remain.
-    if (isRecord(part) && !('type' in part) && Object.keys(part).join() !== 'text')
+    if (isObject(part) && !('type' in part) && Object.keys(part).join() !== 'text')
       throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;
     const kind = partKinds.get(type);
@@ -131,14 +131,14 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
 
 /** Templates expect the arguments as an object, and would encode OpenAI's string of JSON a second time. */
 function callOf(given: unknown, name: string): ToolCall {
-  const call = isRecord(given) && 'function' in given ? given : { type: 'function', function: given };
+  const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.
-  const { parameters, args, input, ...called } = isRecord(call['function']) ? call['function'] : {};
+  const { parameters, args, input, ...called } = isObject(call['function']) ? call['function'] : {};
   if (typeof called['name'] !== 'string') throw new Error(`a tool call of ${name} has no name: ${textOf(given)}`);
   const other = parameters ?? args ?? input;
   if (!('arguments' in called) && other === undefined) return call as unknown as ToolCall;
   const values = jsonOf(called['arguments'] ?? other) ?? {};
-  if (!isRecord(values))
+  if (!isObject(values))
     throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
   if (hasRoundedInteger(values))
     throw new Error(`a tool call of ${name} has an integer above 2^53, which would be rounded; make it a string`);

@@ -1,6 +1,6 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { isRecord } from '../../program/options.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { registerInput } from '../opened-inputs.ts';
@@ -33,10 +33,10 @@ const maxGrowth = 64;
 
 /** Token ids become array indices, and a chain of replacements can make a text grow exponentially. */
 function checkSizes(json: unknown): void {
-  const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isRecord(json) ? json : {};
-  const vocab = isRecord(model) ? model['vocab'] : undefined;
+  const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isObject(json) ? json : {};
+  const vocab = isObject(model) ? model['vocab'] : undefined;
   const ids = [
-    ...(isRecord(vocab) && !Array.isArray(vocab) ? Object.values(vocab) : []),
+    ...(isObject(vocab) ? Object.values(vocab) : []),
     ...(Array.isArray(added) ? added.map((token: { id?: unknown } | null) => token?.id) : []),
   ];
   if (!ids.every((id) => Number.isInteger(id) && Number(id) >= 0 && Number(id) < maxTokenId))

@@ -1,6 +1,7 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { SymbolicTensor } from '../../program/layers.ts';
-import { callable, isRecord, matching, optionProblems, options } from '../../program/options.ts';
+import { callable, matching, optionProblems, options } from '../../program/options.ts';
 import type { Modules } from './modules.ts';
 
 /** What a model takes from the options of `build`, and from the multimodal model that it may be part of. */
@@ -42,7 +43,7 @@ const architectureSchema = options({
   modelType: z.string(),
   classes: options({ languageModel: z.string().optional(), classifier: z.string().optional() }),
   // Not instanceof: a program may bring its own copy of zod.
-  config: matching((value) => isRecord(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
+  config: matching((value) => isObject(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),
   loraTargets: z.array(z.string()).optional(),
   savedKey: callable('must be a function').optional(),

@@ -1,6 +1,6 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { Rotary } from '../../engine/tfjs/layers/rotary.ts';
-import { isRecord } from '../../program/options.ts';
 import { positive, size } from './architecture.ts';
 
 /** The share of a head's features that is rotated. */
@@ -20,7 +20,7 @@ const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
 
 /** Older files call `rope_type` `type`, and transformers saves both. */
 function withRopeType(given: unknown): unknown {
-  if (!isRecord(given)) return given;
+  if (!isObject(given)) return given;
   const entries = Object.entries(given).filter(([key, value]) => value !== null && !unused.test(key));
   const { type = 'default', ...rest } = Object.fromEntries(entries);
   return { rope_type: type, ...rest };

@@ -1,9 +1,6 @@
-/**
- * Generates the TrainingJob CRD, and the derived parts of the chart and the documentation. With `--check`, only
- * compares them with the committed files.
- */
+/** The TrainingJob CRD, and the derived parts of the chart and of the guides. */
 
-import { globSync, writeFileSync } from 'node:fs';
+import { globSync } from 'node:fs';
 import path from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
@@ -12,7 +9,6 @@ import { version } from '@hayate/crds/version.ts';
 import { reservedFields } from '@hayate/crds/workers.ts';
 import { permissions, schedulingPermissions } from '@hayate/operator/permissions.ts';
 import { stringify } from 'yaml';
-import { referencePages } from '../deploy/tools/docs/references.ts';
 import { dashboardJson } from './dashboards/dashboard.ts';
 import { fleet } from './dashboards/fleet.ts';
 import { job } from './dashboards/job.ts';
@@ -37,10 +33,10 @@ const versioned = globSync(
 const versionPattern =
   /(?<=\bhayate(?:-[a-z-]+)?[:-]|hayate --version |^(?:appV|v)ersion: )\d+\.\d+\.\d+(?:-[a-z]+\.\d+)?/gm;
 
-const generated: Record<string, string> = {
+/** Contents by path, relative to the repository. */
+export const chartFiles: Record<string, string> = {
   ...Object.fromEntries(versioned.map((file) => [file, current(file).replace(versionPattern, version)])),
   ...Object.fromEntries(dashboards),
-  ...referencePages(valuesSchema()),
   'crds/trainingjob.schema.json': `${JSON.stringify(manifestSchema(), null, 2)}\n`,
   'crds/trainingjob.yaml': yaml('crds/trainingjob.ts', trainingJobCrd()),
   'charts/hayate/values.yaml': valuesYaml(),
@@ -61,15 +57,6 @@ const generated: Record<string, string> = {
     rbacTable([...permissions, ...Object.values(schedulingPermissions).flat()]),
   ),
 };
-const stale = Object.entries(generated).filter(([file, text]) => current(file) !== text);
-
-if (!process.argv.includes('--check')) {
-  for (const [file, text] of stale) writeFileSync(path.join(root, file), text);
-} else if (stale.length > 0) {
-  const files = stale.map(([file]) => file).join(', ');
-  console.error(`out of date: ${files}; run \`npm run generate\` and commit them.`);
-  process.exitCode = 1;
-}
 
 /** The runbook's section for each alert, with links reduced to their text. */
 function runbookSections(): Record<string, string> {
