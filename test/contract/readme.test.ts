@@ -36,10 +36,10 @@ describe('README', () => {
   it('shows the chat example, and the lines that make it the multi-node example', () => {
     const [small, large] = [read('deploy/examples/hugging-face/chat.yaml'), read('deploy/examples/gpu/chat-8b.yaml')];
     assert.deepEqual(blocks(read('README.md'), 'yaml'), [small]);
-    for (const line of blocks(read('README.md'), 'diff')[0]!.trimEnd().split('\n')) {
-      const isIn = (manifest: string) => manifest.includes(`\n${line.slice(1)}`);
-      assert.deepEqual([isIn(small), isIn(large)], [line[0] !== '+', line[0] !== '-'], line);
-    }
+    const [diff = ''] = blocks(read('README.md'), 'diff');
+    const side = (omitted: RegExp) => diff.replace(omitted, '').replace(/^./gm, '');
+    const fromMetadata = (manifest: string) => manifest.slice(manifest.indexOf('metadata:'));
+    assert.deepEqual([side(/^\+.*\n/gm), side(/^-.*\n/gm)], [small, large].map(fromMetadata));
   });
 
   it('links a guide that shows what hayate plan prints', async () => {
