@@ -84,7 +84,7 @@ export const checkpoint = withRules(
   fields,
   {
     rule: `!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('${volumePath}/')`,
-    message: `with volumeClaimName, directory must be relative or begin with ${volumePath}/, where the claim is mounted`,
+    message: `with volumeClaimName, an absolute path in directory must begin with ${volumePath}/, where the claim is mounted`,
     fieldPath: '.directory',
     holds: ({ volumeClaimName, directory }) =>
       volumeClaimName === undefined || !directory.startsWith('/') || `${directory}/`.startsWith(`${volumePath}/`),

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { version } from '@hayate/crds/version.ts';
+import { withLock } from '@hayate/worker/engine/install/lock.ts';
 import { nodeBinaries } from './binaries.ts';
 import { cacheDirectory } from './cache.ts';
 import { releaseLocally } from './release.ts';
@@ -9,7 +10,8 @@ describe('a release of all three images @long @linux', () => {
   it('has a GPU image that loads its XLA plugin and lacks only the driver', async function () {
     this.timeout(7_200_000);
     const binaries = await nodeBinaries(cacheDirectory('cluster'), new AbortController().signal, console.log);
-    using release = await releaseLocally(binaries, ['operator', 'worker', 'worker-gpu']);
+    const build = () => releaseLocally(binaries, ['operator', 'worker', 'worker-gpu']);
+    using release = await withLock('cluster-release', build, () => console.log('Waiting for another release.'));
     const options = { env: { ...process.env, ...release.env }, encoding: 'utf8' } as const;
     const image = `${release.env['HAYATE_TEST_REGISTRY']}/hayate-worker-gpu:${version}`;
     const container = execFileSync('buildah', ['from', image], options).trim();

@@ -523,7 +523,7 @@ versions:
                   directory: checkpoints
                 x-kubernetes-validations:
                   - rule: "!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('/volume/')"
-                    message: with volumeClaimName, directory must be relative or begin with /volume/, where the claim is mounted
+                    message: with volumeClaimName, an absolute path in directory must begin with /volume/, where the claim is mounted
                     fieldPath: .directory
                   - rule: "!self.directory.matches('^ *[A-Za-z][A-Za-z0-9+.-]*:/') || (self.directory.matches('^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)') && !(self.directory + '/').contains('/../'))"
                     message: directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported
