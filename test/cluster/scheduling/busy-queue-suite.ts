@@ -442,7 +442,8 @@ describe('a job in a busy queue', () => {
       operator = await spawnOperator('auto');
       await Promise.all([unattended, deleted].map((tenant) => tenant.untilRunning('urgent')));
       assert.partialDeepStrictEqual(unattended.status(), { phase: 'Succeeded', attempt: 1 });
-      await deleted.until('the removal of rank 0', () => exporting.every((tenant) => !tenant.worker(0)));
+      await deleted.until('the removal of all pods', () => unattended.pods().length + deleted.pods().length === 0);
+      await orphaned.until('the removal of rank 0', () => !orphaned.worker(0));
     });
 
     await stop(operator);
