@@ -38,7 +38,7 @@ const variables = Object.entries({ ...s3.env, HF_ENDPOINT: await hub.listen(node
 writeFileSync(path.join(directory, 'workers.env'), variables.map((pair) => `${pair.join('=')}\n`).join(''));
 cpSync(path.join(dist, `hayate-${version}.tgz`), path.join(directory, `hayate-${version}.tgz`));
 const prelude = `cd ${directory}; unset \${!npm_@}; REGISTRY=${registry} BUCKET=${new URL(s3.url).host}
-helm() { command helm "$@" --plain-http; }
+helm() { if [[ $* == *oci://* ]]; then command helm "$@" --plain-http; else command helm "$@"; fi; }
 online() { nsenter --net=/proc/${onlinePid}/ns/net "$@"; }
 npm() { online npm "$@"; }
 python3() { online ${python} "$@"; }
@@ -53,8 +53,8 @@ async function shell(block: string): Promise<string> {
 
 const from = Math.floor(Date.now() / 1000);
 const blocks = tutorialBlocks(tutorial, 'sh');
-for (const block of blocks.slice(0, -3)) await shell(block);
-const [submit, kill, talk] = blocks.slice(-3) as [string, string, string];
+for (const block of blocks.slice(0, -4)) await shell(block);
+const [submit, kill, talk, cleanUp] = blocks.slice(-4) as [string, string, string, string];
 const [submitted] = await Promise.all([shell(submit), shell(kill)]);
 assert.match(
   submitted,
@@ -77,3 +77,4 @@ const guide = readFileSync(new URL('../../../docs/guides/multi-node.md', import.
 const [, check = ''] = /only on CPUs:\s+```\n(.*?)```/s.exec(guide) ?? [];
 const report = await shell(check.replace('deploy/', 'node_modules/hayate/deploy/'));
 assert.match(report, /The loss should fall[^]*tokens\/s, last loss 1\.[345][^]*identical on all 4 ranks/);
+await shell(cleanUp);
