@@ -1073,6 +1073,10 @@ versions:
                     type: string
                     description: Elapsed time of the first step after compilation, while it runs.
                     maxLength: 32
+                  initialValidationSeconds:
+                    type: string
+                    description: Elapsed time of the validation of step 0, while it runs.
+                    maxLength: 32
                   exposedCommunicationSeconds:
                     type: string
                     description: A decimal number encoded as a string.

@@ -1,5 +1,5 @@
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
-import type { CompileProgress } from '../../engine/engine.ts';
+import type { WorkerReport } from "@hayate/crds/worker-config.ts";
+import type { CompileProgress } from "../../engine/engine.ts";
 
 /** Interval between log messages while a rank compiles or runs a slow first step. */
 export const progressIntervalMs = 5000;
@@ -21,6 +21,7 @@ export class CompilationTracker {
   #latest: CompileProgress | undefined;
   #compilingSinceMs: number | undefined;
   #firstStepSinceMs: number | undefined;
+  #validatingSinceMs: number | undefined;
   #isTraining = false;
 
   /** @param clock monotonic milliseconds */
@@ -40,19 +41,25 @@ export class CompilationTracker {
     }
     if (done < total) return;
     const seconds = this.#secondsSince(this.#compilingSinceMs).toFixed(1);
-    const source = this.#rank === 0 ? 'the cache' : 'rank 0';
+    const source = this.#rank === 0 ? "the cache" : "rank 0";
     this.#log(`executables ready after ${seconds} s: ${done - cached} compiled, ${cached} from ${source}`);
     this.#totals = this.totals;
     this.#compilingSinceMs = undefined;
   }
 
-  trainingStarted(): void {
+  trainingStarted(validatesFirst = false): void {
     this.#isTraining = true;
-    if (this.#latest !== undefined) this.#firstStepSinceMs = this.#clock();
+    if (validatesFirst) this.#validatingSinceMs = this.#clock();
+    else if (this.#latest !== undefined) this.#firstStepSinceMs = this.#clock();
+  }
+
+  validated(): void {
+    if (this.#validatingSinceMs !== undefined) this.trainingStarted();
+    this.#validatingSinceMs = undefined;
   }
 
   stepEnded(): void {
-    this.#firstStepSinceMs = undefined;
+    this.#firstStepSinceMs = this.#validatingSinceMs = undefined;
   }
 
   /** Call every {@link progressIntervalMs}: a single executable can take a minute. */
@@ -60,7 +67,7 @@ export class CompilationTracker {
     const { firstStepSeconds } = this.status;
     if (this.#latest !== undefined && this.#compilingSinceMs !== undefined) {
       const { done, total } = this.#latest;
-      const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
+      const what = this.#rank === 0 || this.#isTraining || done > 0 ? "compiling" : "waiting for rank 0 to compile";
       this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
     } else if (firstStepSeconds !== undefined && firstStepSeconds > 1) {
       this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
@@ -78,10 +85,10 @@ export class CompilationTracker {
   }
 
   /** Fields of /status. */
-  get status(): Pick<WorkerReport, 'compilation' | 'firstStepSeconds'> {
-    if (this.#firstStepSinceMs !== undefined) {
-      return { firstStepSeconds: Math.round(this.#secondsSince(this.#firstStepSinceMs)) };
-    }
+  get status(): Pick<WorkerReport, "compilation" | "firstStepSeconds" | "initialValidationSeconds"> {
+    const since = (ms: number) => Math.round(this.#secondsSince(ms));
+    if (this.#validatingSinceMs !== undefined) return { initialValidationSeconds: since(this.#validatingSinceMs) };
+    if (this.#firstStepSinceMs !== undefined) return { firstStepSeconds: since(this.#firstStepSinceMs) };
     if (this.#isTraining || this.#latest === undefined) return {};
     return { compilation: { ...this.#latest, seconds: Math.round(this.totals.seconds) } };
   }
