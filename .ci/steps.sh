@@ -56,8 +56,9 @@ join() {
 summarize() {
   join
   if [ -s "$results/times" ]; then
-    printf '\n== slowest test files\n'
-    awk '{ ms[$2] += $1 } END { for (file in ms) printf "%5d s  %s\n", ms[file] / 1000, file }' "$results/times" |
+    printf '\n== test files with the most CPU time\n'
+    awk '{ cpu[$3] += $1; wall[$3] += $2 }
+      END { for (file in cpu) printf "%5d s of CPU in %5d s  %s\n", cpu[file] / 1000, wall[file] / 1000, file }' "$results/times" |
       sort -rn | sed -n 1,30p
   fi
   cat "$results/failures" && echo && cat "$results/summary" && echo
