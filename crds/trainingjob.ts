@@ -1,32 +1,32 @@
-import { z } from "zod";
-import { deviceOf, requestsGpu } from "./accelerator.ts";
-import { type CelRule, withRules } from "./cel-rule.ts";
-import { checkpoint } from "./checkpoint.ts";
-import { communication, transport } from "./communication.ts";
-import { credentialsReference } from "./credentials.ts";
-import { failure, failurePolicy } from "./failure-policy.ts";
-import { goodput } from "./goodput.ts";
-import { jobDefaults } from "./job-defaults.ts";
-import { managedBy, managedByImmutable } from "./managed-by.ts";
-import { memory } from "./memory.ts";
-import type { ObjectMeta } from "./object-meta.ts";
-import { program } from "./program.ts";
-import { recovery } from "./recovery.ts";
-import { scheduling, schedulingStatus, schedulingWhileSuspended } from "./scheduling.ts";
-import type { WarningType } from "./warnings.ts";
-import { hasCheckpointVolume, oneCheckpointVolume, workers } from "./workers.ts";
-import { worldSizeOf } from "./world-size.ts";
+import { z } from 'zod';
+import { deviceOf, requestsGpu } from './accelerator.ts';
+import { type CelRule, withRules } from './cel-rule.ts';
+import { checkpoint } from './checkpoint.ts';
+import { communication, transport } from './communication.ts';
+import { credentialsReference } from './credentials.ts';
+import { failure, failurePolicy } from './failure-policy.ts';
+import { goodput } from './goodput.ts';
+import { jobDefaults } from './job-defaults.ts';
+import { managedBy, managedByImmutable } from './managed-by.ts';
+import { memory } from './memory.ts';
+import type { ObjectMeta } from './object-meta.ts';
+import { program } from './program.ts';
+import { recovery } from './recovery.ts';
+import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
+import type { WarningType } from './warnings.ts';
+import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
+import { worldSizeOf } from './world-size.ts';
 
 /** API group, version and names of the custom resource. */
 export const resource = {
-  group: "hayate.dev",
-  version: "v1alpha1",
-  kind: "TrainingJob",
-  listKind: "TrainingJobList",
-  plural: "trainingjobs",
-  singular: "trainingjob",
-  shortNames: ["tj"],
-  categories: ["all"],
+  group: 'hayate.dev',
+  version: 'v1alpha1',
+  kind: 'TrainingJob',
+  listKind: 'TrainingJobList',
+  plural: 'trainingjobs',
+  singular: 'trainingjob',
+  shortNames: ['tj'],
+  categories: ['all'],
 } as const;
 
 export const apiVersion = `${resource.group}/${resource.version}`;
@@ -42,22 +42,22 @@ const trainingFields = z.object({
     .min(1)
     .max(1_048_576)
     .describe(
-      "Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.",
+      'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
     ),
-  steps: z.int32().min(1).optional().describe("Number of training steps. Exactly one of steps and epochs must be set."),
+  steps: z.int32().min(1).optional().describe('Number of training steps. Exactly one of steps and epochs must be set.'),
   epochs: z
     .int32()
     .min(1)
     .optional()
     .describe(
-      "Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.",
+      'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
     ),
-  seed: z.int32().min(0).default(42).describe("Random seed for weight initialization, data shuffling and dropout."),
+  seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
   precision: z
-    .enum(["Float32", "TF32", "BFloat16"])
-    .default("Float32")
+    .enum(['Float32', 'TF32', 'BFloat16'])
+    .default('Float32')
     .describe(
-      "Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.",
+      'Precision of matmuls and convolutions. Float32 uses float32 throughout. TF32 is faster: it rounds their inputs to a 10-bit mantissa instead of 23 bits and accumulates in float32. Everything else, including weights and gradients, stays float32. TF32 requires an Ampere or newer GPU. BFloat16 is the fastest: mixed precision with bfloat16 matmuls, convolutions, attention and activations, and float32 weights, optimizer state, normalization statistics, softmax and loss. It requires an Ampere or newer GPU, or HAYATE_ENGINE=xla on CPUs; other CPU engines log a warning and use float32.',
     ),
   maxSkippedSteps: z
     .int32()
@@ -70,29 +70,29 @@ const trainingFields = z.object({
     .boolean()
     .optional()
     .describe(
-      "Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.",
+      'Use only deterministic GPU kernels, so that repeated and restarted runs produce bitwise identical weights. Steps may be slower. Defaults to false. All ranks hold identical weights regardless, and CPU runs are always deterministic.',
     ),
 });
 
 const training = withRules(trainingFields, {
-  rule: "has(self.steps) != has(self.epochs)",
-  message: "set exactly one of steps and epochs",
-  fieldPath: ".steps",
+  rule: 'has(self.steps) != has(self.epochs)',
+  message: 'set exactly one of steps and epochs',
+  fieldPath: '.steps',
   holds: (t) => (t.steps === undefined) !== (t.epochs === undefined),
   reads: z.looseObject({}),
-}).describe("The training program and its hyperparameters.");
+}).describe('The training program and its hyperparameters.');
 
 const cleanup = z
   .object({
     pods: z
-      .enum(["None", "Running", "All"])
-      .default("Running")
+      .enum(['None', 'Running', 'All'])
+      .default('Running')
       .describe(
         "Which pods are deleted when the job has finished. In a Kueue queue, None acts like Running, so that the job's GPUs are freed with its quota.",
       ),
-    ttlSecondsAfterFinished: z.int32().min(0).optional().describe("Time after which a finished job is deleted."),
+    ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Time after which a finished job is deleted.'),
   })
-  .describe("Cleanup policy for finished jobs.");
+  .describe('Cleanup policy for finished jobs.');
 
 const deviceFields = z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template });
 
@@ -112,15 +112,15 @@ const specFields = z.object({
   workers,
   training,
   communication,
-  memory: memory.default({ recycling: true, sharding: "Auto" }),
-  checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: "checkpoints" }),
+  memory: memory.default({ recycling: true, sharding: 'Auto' }),
+  checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
   failurePolicy,
   activeDeadlineSeconds: z
     .int32()
     .min(1)
     .optional()
     .describe(
-      "The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.",
+      'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.',
     ),
   managedBy,
   scheduling,
@@ -132,12 +132,12 @@ const specFields = z.object({
         .max(86_400)
         .default(900)
         .describe(
-          "Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.",
+          'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
         ),
     })
     .default({ startupSeconds: 900 })
-    .describe("Timeouts."),
-  cleanup: cleanup.default({ pods: "Running" }),
+    .describe('Timeouts.'),
+  cleanup: cleanup.default({ pods: 'Running' }),
 });
 
 export const trainingJobSpec = withRules(
@@ -147,9 +147,9 @@ export const trainingJobSpec = withRules(
     holds: (s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template),
   },
   {
-    rule: "self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0",
-    message: "training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker",
-    fieldPath: ".training.globalBatchSize",
+    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0',
+    message: 'training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker',
+    fieldPath: '.training.globalBatchSize',
     holds: (s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0,
     reads: z.looseObject({
       workers: z.looseObject({
@@ -160,50 +160,50 @@ export const trainingJobSpec = withRules(
     }),
   },
   {
-    rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu("self.workers")}`,
+    rule: `self.training.precision != 'TF32' || self.workers.resourceName != '' || ${requestsGpu('self.workers')}`,
     message:
-      "TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32",
-    fieldPath: ".training.precision",
-    holds: (s) => s.training.precision !== "TF32" || deviceOf(s.workers) === "gpu",
+      'TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32',
+    fieldPath: '.training.precision',
+    holds: (s) => s.training.precision !== 'TF32' || deviceOf(s.workers) === 'gpu',
     reads: z.looseObject({ workers: deviceFields, training: z.looseObject({ precision: training.shape.precision }) }),
   },
   {
-    rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu("self.workers")})`,
-    message: "GPU workers use NCCL; omit communication.transport or set it to Auto",
-    fieldPath: ".communication.transport",
-    holds: (s) => s.communication.transport === "Auto" || deviceOf(s.workers) === "cpu",
+    rule: `self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !${requestsGpu('self.workers')})`,
+    message: 'GPU workers use NCCL; omit communication.transport or set it to Auto',
+    fieldPath: '.communication.transport',
+    holds: (s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu',
     reads: z.looseObject({ workers: deviceFields, communication: z.looseObject({ transport }) }),
   },
-  ...["workers", "training", "communication.port"].map(whileSuspended),
+  ...['workers', 'training', 'communication.port'].map(whileSuspended),
   schedulingWhileSuspended,
   managedByImmutable,
 );
 
 const time = z.iso.datetime();
-const decimal = z.string().max(32).describe("A decimal number encoded as a string.");
+const decimal = z.string().max(32).describe('A decimal number encoded as a string.');
 
 /** The conditions that this release sets. */
 export type ConditionType =
-  | "Accepted"
-  | "Admitted"
-  | "CheckpointOverdue"
-  | "CheckpointsPersistent"
-  | "DataPrepared"
-  | "InitialWeightsMatched"
-  | "Reconciling"
-  | "Running"
-  | "Restarting"
-  | "Stalled"
-  | "Straggler"
-  | "Suspended"
-  | "Succeeded"
-  | "Failed"
+  | 'Accepted'
+  | 'Admitted'
+  | 'CheckpointOverdue'
+  | 'CheckpointsPersistent'
+  | 'DataPrepared'
+  | 'InitialWeightsMatched'
+  | 'Reconciling'
+  | 'Running'
+  | 'Restarting'
+  | 'Stalled'
+  | 'Straggler'
+  | 'Suspended'
+  | 'Succeeded'
+  | 'Failed'
   | WarningType;
 
 const condition = z.object({
   // Not an enum: after a rollback, the operator must read conditions written by a newer version.
   type: z.string().min(1).max(316),
-  status: z.enum(["True", "False", "Unknown"]),
+  status: z.enum(['True', 'False', 'Unknown']),
   observedGeneration: z.int().optional(),
   lastTransitionTime: time,
   reason: z.string().min(1).max(1024),
@@ -211,14 +211,14 @@ const condition = z.object({
 });
 
 export const phases = [
-  "Pending",
-  "Queued",
-  "Starting",
-  "Running",
-  "Restarting",
-  "Suspended",
-  "Succeeded",
-  "Failed",
+  'Pending',
+  'Queued',
+  'Starting',
+  'Running',
+  'Restarting',
+  'Suspended',
+  'Succeeded',
+  'Failed',
 ] as const;
 export type Phase = (typeof phases)[number];
 
@@ -227,19 +227,19 @@ const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decim
 const decimals = {
   loss: decimal.optional(),
   samplesPerSecond: decimal.optional(),
-  tokensPerSecond: decimal.optional().describe("Tokens of all ranks, including padding."),
+  tokensPerSecond: decimal.optional().describe('Tokens of all ranks, including padding.'),
   modelFlopsUtilization: decimal.optional().describe("Model FLOPs per second as a fraction of the GPUs' peak (MFU)."),
   gradientNorm: decimal
     .optional()
-    .describe("Global norm of the gradients before clip.globalNorm, with the XLA engine."),
+    .describe('Global norm of the gradients before clip.globalNorm, with the XLA engine.'),
   stepSeconds: decimal.optional(),
-  remainingSeconds: decimal.optional().describe("Estimated time until the last step."),
-  firstStepSeconds: decimal.optional().describe("Elapsed time of the first step after compilation, while it runs."),
-  initialValidationSeconds: decimal.optional().describe("Elapsed time of the validation of step 0, while it runs."),
+  remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
+  firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
+  initialValidationSeconds: decimal.optional().describe('Elapsed time of the validation of step 0, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
-    .describe("Lower bound on the step time, assuming an optimal all-reduce schedule."),
+    .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
 };
 
 /** Converts the fields that are numbers in a worker's report, and strings in the status. */
@@ -256,11 +256,11 @@ export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   ...decimals,
-  validation: validation.optional().describe("Latest validation metrics."),
-  best: validation.optional().describe("Validation metrics of the best model so far."),
-  stoppedEarly: z.string().max(1024).optional().describe("Reason for early stopping."),
+  validation: validation.optional().describe('Latest validation metrics.'),
+  best: validation.optional().describe('Validation metrics of the best model so far.'),
+  stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
   memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
-  sharding: z.string().max(64).optional().describe("The value of memory.sharding that the plan uses. Never Auto."),
+  sharding: z.string().max(64).optional().describe('The value of memory.sharding that the plan uses. Never Auto.'),
   network: z
     .object({
       name: z.string().max(64),
@@ -270,18 +270,18 @@ export const progress = z.object({
     })
     .optional()
     .describe(
-      "name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth would change the choice of memory.sharding: Auto.",
+      'name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth would change the choice of memory.sharding: Auto.',
     ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),
   saving: z
     .object({ bytes: z.int(), totalBytes: z.int() })
     .optional()
-    .describe("Progress of rank 0 while it writes its part of a large checkpoint."),
+    .describe('Progress of rank 0 while it writes its part of a large checkpoint.'),
   export: z
     .object({ bytes: z.int(), totalBytes: z.int() })
     .optional()
-    .describe("Progress of rank 0 while it exports a large model, after the last step."),
+    .describe('Progress of rank 0 while it exports a large model, after the last step.'),
   time,
 });
 
@@ -292,7 +292,7 @@ export const trainingJobStatus = z.object({
     .int32()
     .optional()
     .describe(
-      "Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.",
+      'Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.',
     ),
   recovery: recovery.optional(),
   defaults: jobDefaults.optional().describe("The administrator's defaults when the job was created."),
@@ -305,7 +305,7 @@ export const trainingJobStatus = z.object({
     })
     .optional()
     .describe(
-      "counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.",
+      'counted: restarts after failures. recovered: those that were followed by sustained progress; failurePolicy.maxRestarts limits the rest. uncounted: other restarts, for example after an eviction. nextTime: time of the next restart.',
     ),
   workers: z
     .object({
@@ -319,12 +319,12 @@ export const trainingJobStatus = z.object({
     .optional(),
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
-  credentials: credentialsReference.optional().describe("The Secret with which the workers authenticate each other."),
+  credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
   compilation: z
     .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
     .optional()
     .describe(
-      "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.",
+      'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
     ),
   preparation: z
     .object({
@@ -339,7 +339,7 @@ export const trainingJobStatus = z.object({
     })
     .optional()
     .describe(
-      "Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.",
+      'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
     ),
   scheduling: schedulingStatus.optional(),
   goodput: goodput.optional(),
@@ -350,15 +350,15 @@ export const trainingJobStatus = z.object({
     .object({ names: z.array(z.string().max(253)).max(10), required: z.boolean() })
     .optional()
     .describe(
-      "Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.",
+      'Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.',
     ),
   conditions: z
     .array(condition)
     .max(32)
     .optional()
-    .meta({ "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"] }),
+    .meta({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': ['type'] }),
   startTime: time.optional(),
-  attemptStartTime: time.optional().describe("Start time of the current attempt."),
+  attemptStartTime: time.optional().describe('Start time of the current attempt.'),
   completionTime: time.optional(),
 });
 
@@ -385,7 +385,7 @@ export const rootRules: readonly CelRule[] = [
   {
     rule: `self.metadata.name.matches('${namePattern.source}')`,
     message:
-      "metadata.name must be lower case letters, digits and dashes, starting with a letter, since a Service gets the same name",
+      'metadata.name must be lower case letters, digits and dashes, starting with a letter, since a Service gets the same name',
   },
 ];
 

@@ -1,25 +1,25 @@
-import { z } from "zod";
-import { replacement } from "./recovery.ts";
-import { trainingJobSpec } from "./trainingjob.ts";
-import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from "./version.ts";
-import { reportedWarnings } from "./warnings.ts";
+import { z } from 'zod';
+import { replacement } from './recovery.ts';
+import { trainingJobSpec } from './trainingjob.ts';
+import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
+import { reportedWarnings } from './warnings.ts';
 
 /** Environment variable that holds the worker config. */
-export const configVariable = "HAYATE_CONFIG";
+export const configVariable = 'HAYATE_CONFIG';
 
 /** Port of /metrics, /status, /healthz and /readyz on every worker. */
 export const telemetryPort = 9464;
 /** Replaces {@link telemetryPort} on the host network. */
-export const metricsPortVariable = "HAYATE_METRICS_PORT";
+export const metricsPortVariable = 'HAYATE_METRICS_PORT';
 
 /** Environment variable with the pod's IP address, by which a GPU worker selects NCCL's socket interface. */
-export const ncclIpVariable = "HAYATE_NCCL_IP";
+export const ncclIpVariable = 'HAYATE_NCCL_IP';
 
 /** Labels that the operator sets on the objects that it creates. */
 export const labels = {
-  job: "hayate.dev/job",
-  attempt: "hayate.dev/attempt",
-  workerIndex: "hayate.dev/worker-index",
+  job: 'hayate.dev/job',
+  attempt: 'hayate.dev/attempt',
+  workerIndex: 'hayate.dev/worker-index',
 } as const;
 
 /**
@@ -44,7 +44,7 @@ export const workerConfig = z.strictObject({
   processesPerWorker: z.int().min(1).default(1),
   peers: z.union([z.string().min(3), z.array(z.string().min(3)).min(1)]),
   /** With `gpu`, the worker must not fall back to the CPU. */
-  device: z.enum(["cpu", "gpu"]),
+  device: z.enum(['cpu', 'gpu']),
   training: trainingJobSpec.shape.training,
   communication: trainingJobSpec.shape.communication,
   memory: trainingJobSpec.shape.memory,
@@ -89,7 +89,7 @@ export type ParsedConfig = { ok: true; config: WorkerConfig; ignored: string[] }
  * @param process local rank of the calling process
  */
 export function parseWorkerConfig(text: string | undefined, process = 0): ParsedConfig {
-  if (text === undefined || text === "") return { ok: false, problems: [`${configVariable} is not set`] };
+  if (text === undefined || text === '') return { ok: false, problems: [`${configVariable} is not set`] };
   let raw: unknown;
   try {
     raw = JSON.parse(text);
@@ -98,11 +98,11 @@ export function parseWorkerConfig(text: string | undefined, process = 0): Parsed
   }
   const writer = z.object({ version: z.string() }).safeParse(raw).data?.version ?? version;
   const compatibility = compatibilityWith(writer);
-  if (compatibility === "incompatible") return { ok: false, problems: [versionAdvice(writer)] };
-  const parsed = workerConfig.safeParse(compatibility === "same" ? raw : withoutUnknownFields(workerConfig, raw));
+  if (compatibility === 'incompatible') return { ok: false, problems: [versionAdvice(writer)] };
+  const parsed = workerConfig.safeParse(compatibility === 'same' ? raw : withoutUnknownFields(workerConfig, raw));
   if (!parsed.success) {
-    const problems = parsed.error.issues.map((issue) => `${issue.path.join(".") || "document"}: ${issue.message}`);
-    return { ok: false, problems: compatibility === "same" ? problems : [...problems, versionAdvice(writer)] };
+    const problems = parsed.error.issues.map((issue) => `${issue.path.join('.') || 'document'}: ${issue.message}`);
+    return { ok: false, problems: compatibility === 'same' ? problems : [...problems, versionAdvice(writer)] };
   }
   const config = { ...parsed.data, rank: parsed.data.rank + process, peers: addresses(parsed.data) };
   const problems = crossFieldProblems(config);
@@ -110,9 +110,9 @@ export function parseWorkerConfig(text: string | undefined, process = 0): Parsed
 }
 
 function addresses({ peers, worldSize, processesPerWorker }: WorkerDocument): string[] {
-  if (typeof peers !== "string") return peers;
+  if (typeof peers !== 'string') return peers;
   const workers = Math.ceil(worldSize / processesPerWorker);
-  return Array.from({ length: workers }, (_, worker) => peers.replaceAll("{worker}", String(worker)));
+  return Array.from({ length: workers }, (_, worker) => peers.replaceAll('{worker}', String(worker)));
 }
 
 function crossFieldProblems(config: WorkerConfig): string[] {
@@ -135,7 +135,7 @@ function crossFieldProblems(config: WorkerConfig): string[] {
       `training.globalBatchSize: ${config.training.globalBatchSize} is not a multiple of worldSize ${config.worldSize}`,
     );
   }
-  if (config.training.precision === "TF32" && config.device !== "gpu") {
+  if (config.training.precision === 'TF32' && config.device !== 'gpu') {
     problems.push(`training.precision: TF32 requires a GPU, but device is ${config.device}`);
   }
   return problems;
@@ -163,7 +163,7 @@ const validations = {
 };
 
 /** Prefix of the first `initialWeights` message if the loaded weights match the model poorly. */
-export const weightMismatchPrefix = "WARNING: ";
+export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
 const initialWeights = z.array(z.string()).optional();
@@ -172,14 +172,14 @@ const initialWeights = z.array(z.string()).optional();
 const data = z.array(z.string()).optional();
 
 /** The rank that the others wait for. `delaySeconds` is the time that it added to each step when it was detected. */
-const straggler = z.object({ rank: z.int32(), cause: z.enum(["data", "compute"]), delaySeconds: z.number() });
+const straggler = z.object({ rank: z.int32(), cause: z.enum(['data', 'compute']), delaySeconds: z.number() });
 export type Straggler = z.output<typeof straggler>;
 
 export function describeStraggler({ rank, cause, delaySeconds }: Straggler): string {
   const [action, advice] =
-    cause === "data"
-      ? ["waits for data", "check its data source and shards"]
-      : ["computes", "check its node for CPU throttling, contention or a slow GPU"];
+    cause === 'data'
+      ? ['waits for data', 'check its data source and shards']
+      : ['computes', 'check its node for CPU throttling, contention or a slow GPU'];
   return `rank ${rank} is a straggler: it ${action} ${Number(delaySeconds.toPrecision(2))} s longer per step than the median rank; ${advice}`;
 }
 
@@ -199,7 +199,7 @@ export type Network = z.output<typeof network>;
 const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
-  kind: z.enum(["checkpoint", "broadcast", "export"]).optional(),
+  kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
 });
 export type Transfer = z.output<typeof transfer>;
 
@@ -259,9 +259,9 @@ export const workerReport = z.object({
 export type WorkerReport = z.output<typeof workerReport>;
 
 export function describeTransfer({ kind }: Transfer): string {
-  if (kind === undefined) return "downloading the weights";
-  if (kind === "export") return "exporting the model";
-  return kind === "checkpoint" ? "reading the checkpoint" : "sending the state to the other ranks";
+  if (kind === undefined) return 'downloading the weights';
+  if (kind === 'export') return 'exporting the model';
+  return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }
 
 /** Whether rank 0 is not training, so that its step means nothing. */
@@ -305,8 +305,8 @@ export const finalReport = z.object({
   /** Of the first prompt: before training, and the latest. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
   engine: z.string(),
-  device: z.enum(["cpu", "gpu"]),
-  precision: z.enum(["float32", "tf32", "bfloat16"]),
+  device: z.enum(['cpu', 'gpu']),
+  precision: z.enum(['float32', 'tf32', 'bfloat16']),
   /** Wall time of the process. */
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */

@@ -1,44 +1,44 @@
-import { z } from "zod";
-import { probability } from "../hugging-face/architectures/architecture.ts";
-import { loraConfig } from "../hugging-face/architectures/lora-targets.ts";
-import { modelError } from "../hugging-face/config.ts";
-import { fromPretrained } from "../hugging-face/from-pretrained.ts";
-import type { IndexedDataset, OptimizerOptions } from "../program/define.ts";
-import { ProgramError } from "../program/program-error.ts";
+import { z } from 'zod';
+import { probability } from '../hugging-face/architectures/architecture.ts';
+import { loraConfig } from '../hugging-face/architectures/lora-targets.ts';
+import { modelError } from '../hugging-face/config.ts';
+import { fromPretrained } from '../hugging-face/from-pretrained.ts';
+import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
+import { ProgramError } from '../program/program-error.ts';
 
 export const fineTuningParameters = z.object({
-  model: z.string("must be owner/name on the Hugging Face Hub, or the path of a folder"),
+  model: z.string('must be owner/name on the Hugging Face Hub, or the path of a folder'),
   revision: z.string().optional(),
   config: z.record(z.string(), z.unknown()).optional(),
-  data: z.string("must be the location of the training data"),
+  data: z.string('must be the location of the training data'),
   validationData: z.string().optional(),
   validationSplit: z
     .number()
     .min(0)
-    .refine((size) => size < 1 || Number.isInteger(size), "must be a fraction below 1, or a number of rows")
+    .refine((size) => size < 1 || Number.isInteger(size), 'must be a fraction below 1, or a number of rows')
     .optional(),
   validationEverySteps: z.int().min(1).optional(),
   validationEveryEpochs: z.int().min(1).optional(),
   maxSkippedSamples: z.int().min(0).default(0),
   lora: loraConfig.optional(),
-  quantization: z.literal("nf4").optional(),
+  quantization: z.literal('nf4').optional(),
   attentionDropout: probability.default(0),
   learningRate: z.number().positive().optional(),
-  lrSchedulerType: z.enum(["linear", "cosine", "constant"]).default("linear"),
+  lrSchedulerType: z.enum(['linear', 'cosine', 'constant']).default('linear'),
   warmupSteps: z.int().min(0).optional(),
   warmupRatio: z.number().min(0).max(1).optional(),
   weightDecay: z.number().min(0).default(0),
   gradientAccumulationSteps: z.int().min(1).default(1),
 });
-type Parameters = Omit<z.output<typeof fineTuningParameters>, "data" | "validationData"> & { validationData?: unknown };
+type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
 
 /** @throws the error of {@link modelError} if `types` does not list the model's type */
 export async function openModel(parameters: Parameters & { chatTemplate?: string | undefined }, types?: string[]) {
   const { model, revision, config, chatTemplate } = parameters;
   const pretrained = await fromPretrained(model, { revision, config, chatTemplate });
-  const type = String(pretrained.config["model_type"]);
+  const type = String(pretrained.config['model_type']);
   if (types === undefined || types.includes(type)) return pretrained;
-  throw modelError(model, `the program needs a model of type ${types.join(", ")}, not ${type}`);
+  throw modelError(model, `the program needs a model of type ${types.join(', ')}, not ${type}`);
 }
 
 export const buildOptions = ({ lora, quantization, attentionDropout }: Parameters) => ({
@@ -54,15 +54,15 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
   const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay, gradientAccumulationSteps } =
     parameters;
   return {
-    kind: "adamw",
+    kind: 'adamw',
     learningRate: {
       peak: learningRate ?? (lora ? 5e-4 : 5e-5),
       ...(warmupSteps !== undefined && { warmupSteps }),
       ...(warmupRatio !== undefined && { warmupRatio }),
-      ...(lrSchedulerType !== "constant" && { decay: lrSchedulerType }),
+      ...(lrSchedulerType !== 'constant' && { decay: lrSchedulerType }),
     },
     epsilon: 1e-8,
-    weightDecay: { rate: weightDecay, except: "vectors" },
+    weightDecay: { rate: weightDecay, except: 'vectors' },
     clip: { globalNorm: 1 },
     gradientAccumulationSteps,
   };
@@ -71,19 +71,19 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
 /** Refuses parameters that contradict each other. */
 export function checkValidation(parameters: Parameters, context: z.RefinementCtx): void {
   const { validationData, validationSplit, validationEverySteps: steps, validationEveryEpochs: epochs } = parameters;
-  const refuse = (name: string, message: string) => context.addIssue({ code: "custom", path: [name], message });
+  const refuse = (name: string, message: string) => context.addIssue({ code: 'custom', path: [name], message });
   if (validationData !== undefined && validationSplit !== undefined)
-    refuse("validationSplit", "set only it or validationData");
-  if (steps && epochs) refuse("validationEverySteps", "set only it or validationEveryEpochs");
+    refuse('validationSplit', 'set only it or validationData');
+  if (steps && epochs) refuse('validationEverySteps', 'set only it or validationEveryEpochs');
   if (validationSplit === 0 && (steps ?? epochs))
-    refuse("validationSplit", "0 turns validation off; remove its interval");
+    refuse('validationSplit', '0 turns validation off; remove its interval');
 }
 
 export const validationSchedule = ({ validationSplit, validationEverySteps, validationEveryEpochs = 1 }: Parameters) =>
   validationSplit !== 0 &&
   (validationEverySteps === undefined ? { everyEpochs: validationEveryEpochs } : { everySteps: validationEverySteps });
 
-export type Split = "training" | "validation";
+export type Split = 'training' | 'validation';
 
 /**
  * Holds out one sample of each block, which stratifies sorted data. A hash of the block chooses it, because a fixed
@@ -97,7 +97,7 @@ export function splitOf(index: number, blockSize = 10): Split {
   const mixed = Math.imul(block, 0x9e3779b1);
   const hash = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b) >>> 0;
   const chosen = startOf(block) + Math.floor(((startOf(block + 1) - startOf(block)) * hash) / 2 ** 32);
-  return index === chosen ? "validation" : "training";
+  return index === chosen ? 'validation' : 'training';
 }
 
 /** The split of each of the `total` rows or images of `data`. Throws ProgramError if none would be trained. */
@@ -105,11 +105,11 @@ export function splitterOf(
   { validationData, validationSplit = 0.1 }: Parameters,
   total: number,
 ): (index: number) => Split {
-  if (validationData !== undefined || validationSplit === 0) return () => "training";
+  if (validationData !== undefined || validationSplit === 0) return () => 'training';
   const heldOut = validationSplit < 1 ? Math.ceil(total * validationSplit) : validationSplit;
   if (heldOut >= total && total > 0) {
     const problem = `validation would take ${heldOut} of the ${total} rows or images of data`;
-    throw new ProgramError("badBatch", `${problem}; add data, lower validationSplit, or set validationData`);
+    throw new ProgramError('badBatch', `${problem}; add data, lower validationSplit, or set validationData`);
   }
   return (index) => splitOf(index, (validationSplit < 1 ? 1 : total) / validationSplit);
 }
@@ -120,7 +120,7 @@ export async function openSplit(
   open: (location: string) => IndexedDataset | Promise<IndexedDataset>,
 ): Promise<IndexedDataset> {
   const { data, validationData } = parameters;
-  if (validationData !== undefined) return await open(split === "training" ? data : validationData);
+  if (validationData !== undefined) return await open(split === 'training' ? data : validationData);
   const all = await open(data);
   const splitAt = splitterOf(parameters, all.numSamples);
   const indices = new Uint32Array(all.numSamples).map((_, index) => index).filter((index) => splitAt(index) === split);

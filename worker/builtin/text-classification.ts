@@ -1,9 +1,9 @@
-import { z } from "zod";
-import { normalizedLabel } from "../data/text/documents.ts";
-import { classifiedSamples } from "../data/text/samples.ts";
-import { pretrainedLabels } from "../hugging-face/build-model.ts";
-import { defineTraining } from "../program/define.ts";
-import { ProgramError, textOf } from "../program/program-error.ts";
+import { z } from 'zod';
+import { normalizedLabel } from '../data/text/documents.ts';
+import { classifiedSamples } from '../data/text/samples.ts';
+import { pretrainedLabels } from '../hugging-face/build-model.ts';
+import { defineTraining } from '../program/define.ts';
+import { ProgramError, textOf } from '../program/program-error.ts';
 import {
   buildOptions,
   checkValidation,
@@ -11,23 +11,23 @@ import {
   openModel,
   optimizer,
   validationSchedule,
-} from "./fine-tuning.ts";
-import { textData, textParameters } from "./text.ts";
+} from './fine-tuning.ts';
+import { textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
-  textColumn: z.string().default("text"),
-  labelColumn: z.string().default("label"),
+  textColumn: z.string().default('text'),
+  labelColumn: z.string().default('label'),
   classes: z.array(z.string()).min(2).optional(),
 });
 type Parameters = z.output<typeof schema>;
 
 /** GLUE, SNLI and IMDB give this label to rows without a class. Other data has the classes -1, 0 and 1. */
-const noLabel = "-1";
+const noLabel = '-1';
 
 const data = textData<Parameters>({
   corpusOptions: async (parameters) => ({
     tokenizer: (await openEncoder(parameters)).tokenizer,
-    format: "classification",
+    format: 'classification',
     column: parameters.textColumn,
     labels: {
       column: parameters.labelColumn,
@@ -50,10 +50,10 @@ const data = textData<Parameters>({
       // If a class has no rows, -1 probably stands for it.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
-      throw new ProgramError("badBatch", `${problem}; correct it, or list all classes in classes`);
+      throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);
     });
     const isDoubtful = parameters.classes === undefined && names.includes(noLabel) && areIndices(labelled);
-    const warning = isDoubtful ? "-1 is trained as a class; set classes, without it if it means no label" : undefined;
+    const warning = isDoubtful ? '-1 is trained as a class; set classes, without it if it means no label' : undefined;
     return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
   },
 });
@@ -63,22 +63,22 @@ export default defineTraining({
   parameters: schema.superRefine(checkValidation),
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { shape, labels: found = ["LABEL_0", "LABEL_1"] } = await data.describe(parameters);
+    const { shape, labels: found = ['LABEL_0', 'LABEL_1'] } = await data.describe(parameters);
     return build(tf, { ...shape, labels: await classesOf(parameters, found), ...buildOptions(parameters) });
   },
-  loss: "sparseSoftmaxCrossEntropy",
+  loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: data.training,
   maxSkippedSamples,
   validation: {
     data: data.validation,
-    metrics: ["accuracy", "macroF1Score", "confusionMatrix"],
+    metrics: ['accuracy', 'macroF1Score', 'confusionMatrix'],
     onStart: true,
     schedule: validationSchedule,
   },
 });
 
-const openEncoder = (parameters: Parameters) => openModel(parameters, ["bert"]);
+const openEncoder = (parameters: Parameters) => openModel(parameters, ['bert']);
 const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
@@ -91,8 +91,8 @@ async function classesOf(parameters: Parameters, labels: readonly string[]): Pro
   const labelled = labels.filter((label) => label !== noLabel);
   const found = labelled.length > 2 && areIndices(labelled) ? labelled : labels;
   if (found.length < 2) {
-    const problem = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(", ")} has only ${textOf(found)}`;
-    throw new ProgramError("badBatch", `${problem}; set labelColumn to a column with at least 2 classes`);
+    const problem = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')} has only ${textOf(found)}`;
+    throw new ProgramError('badBatch', `${problem}; set labelColumn to a column with at least 2 classes`);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
   const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));

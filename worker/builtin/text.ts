@@ -1,23 +1,23 @@
-import { configVariable } from "@hayate/crds/worker-config.ts";
-import { z } from "zod";
-import { nameOf } from "../data/opened-inputs.ts";
-import { SkipBudget } from "../data/sample-error.ts";
-import { dataScope, sharedAcrossThreads, withScope } from "../data/scope.ts";
-import type { Corpus } from "../data/text/corpus.ts";
-import { planPairs } from "../data/text/packing.ts";
-import { packedShape, type SampleOptions, type SampleShape } from "../data/text/samples.ts";
-import { openCorpus } from "../data/text/text-dataset.ts";
-import { DataUnavailableError } from "../errors/data-unavailable.ts";
-import { causalModelTypes } from "../hugging-face/config.ts";
-import type { IndexedDataset } from "../program/define.ts";
-import { fineTuningParameters, openModel, type Split, splitterOf } from "./fine-tuning.ts";
-import { locationOf, mixture, type Source, sourceParameters } from "./sources.ts";
+import { configVariable } from '@hayate/crds/worker-config.ts';
+import { z } from 'zod';
+import { nameOf } from '../data/opened-inputs.ts';
+import { SkipBudget } from '../data/sample-error.ts';
+import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
+import type { Corpus } from '../data/text/corpus.ts';
+import { planPairs } from '../data/text/packing.ts';
+import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
+import { openCorpus } from '../data/text/text-dataset.ts';
+import { DataUnavailableError } from '../errors/data-unavailable.ts';
+import { causalModelTypes } from '../hugging-face/config.ts';
+import type { IndexedDataset } from '../program/define.ts';
+import { fineTuningParameters, openModel, type Split, splitterOf } from './fine-tuning.ts';
+import { locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
 export const textParameters = fineTuningParameters.extend({
-  ...sourceParameters(z.never("is only for causal-lm")),
+  ...sourceParameters(z.never('is only for causal-lm')),
   sequenceLength: z.int().min(2).optional(),
 });
-type Parameters = Omit<z.output<typeof textParameters>, "data" | "validationData"> & {
+type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData'> & {
   data: Source[];
   validationData?: Source[] | undefined;
 };
@@ -59,14 +59,14 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const { format = common.format, columns, maxRows, weight } = source;
         const opened = await openCorpus(locationOf(source), { ...common, format, columns, maxRows });
         const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
-        return { ...opened, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : "" };
+        return { ...opened, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
       });
     const [data, validationData] = [await openAll(parameters.data), await openAll(parameters.validationData ?? [])];
     const rowsBefore = (end: number) => data.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
     const splitAt = splitterOf(parameters, rowsBefore(data.length));
     const partsOf = (split: Split, shape: SampleShape) => {
-      const isSeparate = split === "validation" && validationData.length > 0;
-      const isHeldOut = split === "validation" && !isSeparate;
+      const isSeparate = split === 'validation' && validationData.length > 0;
+      const isHeldOut = split === 'validation' && !isSeparate;
       return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, weight, suffix }, at) => {
         const offset = rowsBefore(at);
         const includes = (row: number) => isSeparate || splitAt(offset + row) === split;
@@ -76,7 +76,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return { corpus, options, weight: isHeldOut ? undefined : weight };
       });
     };
-    const isText = data.every(({ corpus }) => corpus.formats.join() === "text");
+    const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
     const maxLength =
       parameters.sequenceLength ?? (await withinContext(isText ? maxTextLength : maxRowLength, parameters));
     const needed = Math.min(
@@ -119,8 +119,8 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
 
   return {
     describe,
-    training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples("training"),
-    validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples("validation"),
+    training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
+    validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
   };
 }
 
@@ -130,9 +130,9 @@ function commonShape(
   padded: SampleShape,
   maxLength: number,
 ): SampleShape {
-  const [largest, ...others] = partsOf("training", padded).sort((a, b) => tokensOf(b.corpus) - tokensOf(a.corpus));
+  const [largest, ...others] = partsOf('training', padded).sort((a, b) => tokensOf(b.corpus) - tokensOf(a.corpus));
   const { sequenceLength, maxDocuments } = packedShape(largest!.corpus, largest!.options, maxLength);
-  if (hasPairs(largest!.corpus)) others.push(...partsOf("validation", padded));
+  if (hasPairs(largest!.corpus)) others.push(...partsOf('validation', padded));
   const limits = others.map(
     ({ corpus, options }) => packedShape(corpus, { ...options, sequenceLength }, sequenceLength).maxDocuments,
   );
@@ -141,7 +141,7 @@ function commonShape(
 }
 
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
-const hasPairs = ({ formats }: Corpus) => formats[0] === "preference";
+const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The longest sequence or pair, rounded up to a size that suits tensor cores. */
 function lengthFor(corpus: Corpus): number {
@@ -157,5 +157,5 @@ const everything = { sequenceLength: Infinity, includes: () => true };
 
 async function withinContext(length: number, parameters: Parameters): Promise<number> {
   const { config } = await openModel(parameters);
-  return Math.min(length, Number(config["max_position_embeddings"] ?? config["n_positions"]));
+  return Math.min(length, Number(config['max_position_embeddings'] ?? config['n_positions']));
 }

@@ -1,18 +1,18 @@
-import type { ShardingKind } from "@hayate/crds/memory.ts";
-import type { JobIdentity } from "../checkpoint/identity.ts";
-import type { StateLayout } from "../checkpoint/state-buffer.ts";
-import type { Layer, Operation } from "../communication/schedule/predict-step.ts";
-import type { Bucket } from "../communication/types.ts";
-import type { EngineName } from "../engine/engine.ts";
-import type { SavedModel } from "../graph/saved-model.ts";
-import type { StepMemory } from "../memory/profile.ts";
-import type { Monitor } from "../validation/monitor.ts";
-import type { StepWork } from "./step-work.ts";
-import type { ModelledUpdate } from "./update-operations.ts";
+import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { JobIdentity } from '../checkpoint/identity.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import type { Layer, Operation } from '../communication/schedule/predict-step.ts';
+import type { Bucket } from '../communication/types.ts';
+import type { EngineName } from '../engine/engine.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
+import type { StepMemory } from '../memory/profile.ts';
+import type { Monitor } from '../validation/monitor.ts';
+import type { StepWork } from './step-work.ts';
+import type { ModelledUpdate } from './update-operations.ts';
 
 /** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
 export interface BuildSummary {
-  kind: "built";
+  kind: 'built';
   /** Hash of the graph and memory plan. Must match across ranks. */
   planHash: string;
   predictedPeakBytes: number;

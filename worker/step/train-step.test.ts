@@ -1,17 +1,17 @@
-import assert from "node:assert/strict";
-import { buildTraining, type CompiledTraining } from "../compile/build.ts";
-import { feedSpecs, feedsOf } from "../data/batch.ts";
-import { type Engine, EngineError, type ExecutableStore } from "../engine/engine.ts";
-import { openTestEngine } from "../engine/testing/test-engines.ts";
-import { EmulatedAllReduce } from "../engine/testing/emulated-all-reduce.ts";
-import type { Batch, TrainingProgram } from "../program/define.ts";
-import { withTf } from "../program/with-tf.ts";
-import { DeviceReducer, HostReducer } from "./gradient-reducer.ts";
-import { readNow } from "./readers.ts";
-import type { StepContext } from "./step-context.ts";
-import { everything, plain, rectified } from "./testing/small-programs.ts";
-import { trainStep } from "./train-step.ts";
-import { openLedger, Weights } from "./weights.ts";
+import assert from 'node:assert/strict';
+import { buildTraining, type CompiledTraining } from '../compile/build.ts';
+import { feedSpecs, feedsOf } from '../data/batch.ts';
+import { type Engine, EngineError, type ExecutableStore } from '../engine/engine.ts';
+import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
+import type { Batch, TrainingProgram } from '../program/define.ts';
+import { withTf } from '../program/with-tf.ts';
+import { DeviceReducer, HostReducer } from './gradient-reducer.ts';
+import { readNow } from './readers.ts';
+import type { StepContext } from './step-context.ts';
+import { everything, plain, rectified } from './testing/small-programs.ts';
+import { trainStep } from './train-step.ts';
+import { openLedger, Weights } from './weights.ts';
 
 const globalBatch = 32;
 const steps = 20;
@@ -22,10 +22,10 @@ const store: ExecutableStore = {
   put: async (key, bytes) => void executables.set(key, bytes),
 };
 
-type ReducerKind = "host" | "device";
+type ReducerKind = 'host' | 'device';
 
 interface Options {
-  engineName?: "wasm" | "xla";
+  engineName?: 'wasm' | 'xla';
   reducerKind?: ReducerKind;
   program?: TrainingProgram;
   /** Larger gradients are split. */
@@ -44,14 +44,14 @@ interface Rank {
 /** Emulates all ranks of a group on one thread. */
 async function openGroup(
   worldSize: number,
-  { engineName = "wasm", reducerKind, program = plain, bucketBytes = 4096 }: Options = {},
+  { engineName = 'wasm', reducerKind, program = plain, bucketBytes = 4096 }: Options = {},
 ): Promise<Rank[]> {
   const batchSize = globalBatch / worldSize;
   const group = new EmulatedAllReduce(worldSize);
   const ranks: Rank[] = [];
   for (let rank = 0; rank < worldSize; rank++) {
-    const own = await openTestEngine(engineName, { device: "cpu" });
-    const device = reducerKind === "device" ? group.attach(own, rank) : undefined;
+    const own = await openTestEngine(engineName, { device: 'cpu' });
+    const device = reducerKind === 'device' ? group.attach(own, rank) : undefined;
     const engine: Engine = device ?? own;
     const training = await buildTraining({
       program,
@@ -63,7 +63,7 @@ async function openGroup(
       forwardSegments: 2,
       compilation: { store },
       ranks: { worldSize },
-      sharding: "None",
+      sharding: 'None',
       bucketSizes: { bucketBytes, maxBytes: bucketBytes },
     });
     const { graph, buckets, optimizer, initial } = training;
@@ -108,32 +108,32 @@ async function train(worldSize: number, options: Options = {}): Promise<number[]
   return group.map(({ weights }) => weights.save(steps).tensors.flatMap(({ data }) => [...data]));
 }
 
-describe("trainStep", () => {
-  it("names the event at which the engine failed", async () => {
+describe('trainStep', () => {
+  it('names the event at which the engine failed', async () => {
     const [{ training, context, batches }] = (await openGroup(1)) as [Rank];
-    const feeds = feedsOf(feedSpecs(context.graph), batches.next().value as Batch, "step 0");
+    const feeds = feedsOf(feedSpecs(context.graph), batches.next().value as Batch, 'step 0');
     const engine = Object.create(context.engine, {
       run: {
         value: () => {
-          throw new EngineError("outOfMemory", "no memory left");
+          throw new EngineError('outOfMemory', 'no memory left');
         },
       },
     }) as Engine;
     const failing = () => trainStep(training.plan.first, { ...context, engine }, feeds, 0);
     assert.throws(failing, {
-      code: "outOfMemory",
+      code: 'outOfMemory',
       message: /^no memory left \(at \w+ → \[[\d, ]+\] \(layer \d+, forward\), event \d+ of \d+ of a step, with /,
     });
   });
 
-  it("keeps four ranks bitwise identical and within 1e-5 of one rank with the global batch", async () => {
+  it('keeps four ranks bitwise identical and within 1e-5 of one rank with the global batch', async () => {
     const [first, ...others] = await train(4);
     for (const other of others) assert.deepEqual(other, first);
     const [alone] = await train(1);
     const initial = (await openGroup(1))[0]!.training.initial.tensors.flatMap(({ data }) => [...data]);
     const distance = (a: number[], b: number[]) => Math.max(...a.map((value, at) => Math.abs(value - b[at]!)));
     assert.ok(distance(first!, alone!) < 1e-5, `they differ by ${distance(first!, alone!)}`);
-    assert.ok(distance(first!, initial) > 0.1, "nothing was trained");
+    assert.ok(distance(first!, initial) > 0.1, 'nothing was trained');
   });
 
   // A bias before batch normalization can have only rounding error as its gradient, which Adam would amplify.
@@ -141,7 +141,7 @@ describe("trainStep", () => {
   for (const [name, program] of Object.entries({ plain, withDropout, rectified })) {
     it(`is bitwise identical with a device all-reduce, in the planned bytes: ${name} @native`, async () => {
       for (const worldSize of [1, 2, 4]) {
-        const expected = await train(worldSize, { program, engineName: "xla" });
+        const expected = await train(worldSize, { program, engineName: 'xla' });
         for (const weights of expected) assert.deepEqual(weights, expected[0]);
         const [reference] = await train(worldSize, { program });
         const outliers = reference!.flatMap((value, at) => (Math.abs(value - expected[0]![at]!) < 1e-4 ? [] : [at]));
@@ -149,7 +149,7 @@ describe("trainStep", () => {
         for (const bucketBytes of [64, 256, 4096]) {
           const drainEvery = bucketBytes === 256 ? 1 : 7;
           assert.deepEqual(
-            await train(worldSize, { program, bucketBytes, drainEvery, engineName: "xla", reducerKind: "device" }),
+            await train(worldSize, { program, bucketBytes, drainEvery, engineName: 'xla', reducerKind: 'device' }),
             expected,
           );
         }

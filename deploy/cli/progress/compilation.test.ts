@@ -1,66 +1,66 @@
-import assert from "node:assert/strict";
-import type { JobState } from "./job-state.ts";
-import { plainProgress, progressLine } from "./view.ts";
+import assert from 'node:assert/strict';
+import type { JobState } from './job-state.ts';
+import { plainProgress, progressLine } from './view.ts';
 
-const job = { name: "gpt2", namespace: "default", workers: 2, globalBatchSize: 8, totalSteps: 100 };
-const starting: JobState = { ...job, phase: "Starting", attempt: 1, ready: 0, restarts: 0, failures: [] };
-const report = { job: { uid: "u", attempt: 1 }, step: 0, totalSteps: 100, engine: "xla" };
+const job = { name: 'gpt2', namespace: 'default', workers: 2, globalBatchSize: 8, totalSteps: 100 };
+const starting: JobState = { ...job, phase: 'Starting', attempt: 1, ready: 0, restarts: 0, failures: [] };
+const report = { job: { uid: 'u', attempt: 1 }, step: 0, totalSteps: 100, engine: 'xla' };
 
-describe("the progress of a job that compiles", () => {
-  it("shows the executables and the elapsed time", () => {
+describe('the progress of a job that compiles', () => {
+  it('shows the executables and the elapsed time', () => {
     const state = { ...starting, report: { ...report, compilation: { done: 3, cached: 0, total: 6, seconds: 41 } } };
-    assert.equal(progressLine(state, 80), "gpt2  ██████████░░░░░░░░░░ compiling, 3/6 executables, 41 s");
-    assert.equal(progressLine({ ...state, phase: "Running" }, 80), "gpt2  training begins");
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ compiling, 3/6 executables, 41 s');
+    assert.equal(progressLine({ ...state, phase: 'Running' }, 80), 'gpt2  training begins');
   });
 
-  it("shows the rows that have been tokenized", () => {
+  it('shows the rows that have been tokenized', () => {
     const state = { ...starting, report: { ...report, tokenizedRows: 640 } };
-    assert.equal(progressLine(state, 80), "gpt2  tokenizing the data, 640 rows");
+    assert.equal(progressLine(state, 80), 'gpt2  tokenizing the data, 640 rows');
   });
 
-  it("shows planning together with the download, also in a log", () => {
+  it('shows planning together with the download, also in a log', () => {
     const download = { bytes: 2 ** 32, totalBytes: 2 ** 34 };
     const state = { ...starting, report: { ...report, estimatedPlans: 7, download } };
-    const text = "planning the step, 7 plans estimated; downloading the weights, 4.00 GiB of 16.0 GiB";
+    const text = 'planning the step, 7 plans estimated; downloading the weights, 4.00 GiB of 16.0 GiB';
     assert.deepEqual([progressLine(state, 100), plainProgress(state)], [`gpt2  ${text}`, `gpt2: ${text}`]);
     assert.equal(plainProgress({ ...starting, report: { ...report, step: 5 } }), undefined);
   });
 
-  it("shows a checkpoint that is being written", () => {
+  it('shows a checkpoint that is being written', () => {
     const saving = { ...report, step: 100, saving: { bytes: 2 ** 33, totalBytes: 2 ** 35 } };
-    assert.match(progressLine({ ...starting, phase: "Running", report: saving }, 80), /step 100\/100 {2}saving 25 %$/);
+    assert.match(progressLine({ ...starting, phase: 'Running', report: saving }, 80), /step 100\/100 {2}saving 25 %$/);
   });
 
-  it("shows the weights that have been loaded", () => {
+  it('shows the weights that have been loaded', () => {
     const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8 } } };
-    assert.equal(progressLine(state, 80), "gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors");
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');
   });
 
-  it("shows the download of pretrained weights", () => {
+  it('shows the download of pretrained weights', () => {
     const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
-    assert.equal(progressLine(state, 80), "gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB");
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
   });
 
-  it("shows the broadcast of weights that have been loaded", () => {
-    const download = { kind: "broadcast" as const, bytes: 2 ** 27, totalBytes: 2 ** 28 };
+  it('shows the broadcast of weights that have been loaded', () => {
+    const download = { kind: 'broadcast' as const, bytes: 2 ** 27, totalBytes: 2 ** 28 };
     const state = { ...starting, report: { ...report, loading: { tensors: 8, total: 8 }, download } };
     assert.match(progressLine(state, 100), /░ sending the state to the other ranks, 128 MiB of 256 MiB$/);
   });
 
-  it("shows the export of the model", () => {
+  it('shows the export of the model', () => {
     const exporting = { ...report, step: 100, export: { bytes: 2 ** 34, totalBytes: 2 ** 35 } };
-    const state: JobState = { ...starting, phase: "Running", report: exporting };
-    assert.equal(progressLine(state, 80), "gpt2  ██████████░░░░░░░░░░ exporting the model, 16.0 GiB of 32.0 GiB");
-    assert.equal(plainProgress(state), "gpt2: exporting the model, 16.0 GiB of 32.0 GiB");
+    const state: JobState = { ...starting, phase: 'Running', report: exporting };
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ exporting the model, 16.0 GiB of 32.0 GiB');
+    assert.equal(plainProgress(state), 'gpt2: exporting the model, 16.0 GiB of 32.0 GiB');
   });
 
-  it("shows the elapsed time of the first step", () => {
-    const state: JobState = { ...starting, phase: "Running", report: { ...report, firstStepSeconds: 12 } };
-    assert.equal(plainProgress(state), "gpt2: step 0/100, first step running for 12 s");
+  it('shows the elapsed time of the first step', () => {
+    const state: JobState = { ...starting, phase: 'Running', report: { ...report, firstStepSeconds: 12 } };
+    assert.equal(plainProgress(state), 'gpt2: step 0/100, first step running for 12 s');
   });
 
-  it("shows the elapsed time of the validation before it", () => {
-    const state: JobState = { ...starting, phase: "Running", report: { ...report, initialValidationSeconds: 40 } };
-    assert.equal(plainProgress(state), "gpt2: step 0/100, validating before training, 40 s");
+  it('shows the elapsed time of the validation before it', () => {
+    const state: JobState = { ...starting, phase: 'Running', report: { ...report, initialValidationSeconds: 40 } };
+    assert.equal(plainProgress(state), 'gpt2: step 0/100, validating before training, 40 s');
   });
 });

@@ -4,7 +4,7 @@ import {
   type Network,
   type Transfer,
   type WorkerReport,
-} from "@hayate/crds/worker-config.ts";
+} from '@hayate/crds/worker-config.ts';
 import {
   digits,
   formatBytes,
@@ -12,29 +12,29 @@ import {
   formatRate,
   formatSeconds,
   formatValidation,
-} from "@hayate/worker/format.ts";
-import { count, formatRoundedSeconds } from "../format.ts";
-import { failureSummary, isFinished, type JobEvent, type JobState } from "./job-state.ts";
+} from '@hayate/worker/format.ts';
+import { count, formatRoundedSeconds } from '../format.ts';
+import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
 
 const barCells = 20;
 
 /** `████████▌       ` in eighths of a cell; `share` is 0 … 1. */
 export function bar(share: number): string {
   const eighths = Math.round(Math.min(1, Math.max(0, share)) * barCells * 8);
-  const partial = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"][eighths % 8] ?? "";
-  return ("█".repeat(Math.floor(eighths / 8)) + partial).padEnd(barCells, "░");
+  const partial = ['', '▏', '▎', '▍', '▌', '▋', '▊', '▉'][eighths % 8] ?? '';
+  return ('█'.repeat(Math.floor(eighths / 8)) + partial).padEnd(barCells, '░');
 }
 
 /** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number): string {
   const { report } = state;
-  if (state.phase !== "Running" || report === undefined || isOfStartup(report)) {
+  if (state.phase !== 'Running' || report === undefined || isOfStartup(report)) {
     const { text = waitingText(state), share } = startupOf(state) ?? {};
-    return cut(`${state.name}  ${share === undefined ? "" : `${bar(share)} `}${text}`, columns);
+    return cut(`${state.name}  ${share === undefined ? '' : `${bar(share)} `}${text}`, columns);
   }
   if (report.export !== undefined) {
     const share = report.export.bytes / report.export.totalBytes;
-    return cut(`${state.name}  ${bar(share)} ${fields(state).join("")}`, columns);
+    return cut(`${state.name}  ${bar(share)} ${fields(state).join('')}`, columns);
   }
   const percent = Math.floor((100 * report.step) / state.totalSteps);
   let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
@@ -55,9 +55,9 @@ function cut(line: string, columns: number): string {
  */
 export function plainProgress(state: JobState): string | undefined {
   const { step = 0, firstStepSeconds = 0, initialValidationSeconds = 0 } = state.report ?? {};
-  const isTraining = state.phase === "Running" && (step > 0 || firstStepSeconds + initialValidationSeconds > 1);
+  const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds + initialValidationSeconds > 1);
   // The job's condition already gives a line for each executable.
-  const text = isTraining ? fields(state).join(", ") : startupOf(state, { compilation: undefined })?.text;
+  const text = isTraining ? fields(state).join(', ') : startupOf(state, { compilation: undefined })?.text;
   return text && `${state.name}: ${text}`;
 }
 
@@ -65,21 +65,21 @@ export function plainProgress(state: JobState): string | undefined {
 function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
-  if (report.export !== undefined) return [transferText({ ...report.export, kind: "export" })];
+  if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   const parts = [`step ${report.step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.initialValidationSeconds) parts.push(`validating before training, ${report.initialValidationSeconds} s`);
   if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
-  if (report.loss !== undefined) parts.push(`loss ${formatMetric("loss", report.loss)}`);
+  if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);
   else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);
   if (report.remainingSeconds !== undefined) parts.push(`${formatRoundedSeconds(report.remainingSeconds)} left`);
   if (report.modelFlopsUtilization !== undefined) parts.push(`MFU ${digits(100 * report.modelFlopsUtilization)} %`);
   const { exposedCommunicationSeconds: waited, stepSeconds } = report;
   if (waited !== undefined) {
-    const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : "";
+    const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : '';
     parts.push(`exposed comm ${formatSeconds(waited)}${share}`);
   }
   return parts;
@@ -94,14 +94,14 @@ function startupOf(
   { phase, report }: JobState,
   omitted: Partial<WorkerReport> = {},
 ): { text: string; share: number | undefined } | undefined {
-  if (phase !== "Starting" || report === undefined) return undefined;
+  if (phase !== 'Starting' || report === undefined) return undefined;
   const { compilation, download, loading, estimatedPlans, tokenizedRows } = { ...report, ...omitted };
   const activities: [text: string, share?: number][] = [];
   if (compilation && compilation.done < compilation.total) {
     const { done, total, seconds } = compilation;
     activities.push([`compiling, ${done}/${total} executables, ${seconds} s`, done / total]);
   }
-  if (estimatedPlans !== undefined) activities.push([`planning the step, ${count(estimatedPlans, "plan")} estimated`]);
+  if (estimatedPlans !== undefined) activities.push([`planning the step, ${count(estimatedPlans, 'plan')} estimated`]);
   if (tokenizedRows !== undefined) activities.push([`tokenizing the data, ${tokenizedRows} rows`]);
   if (download && download.bytes < download.totalBytes)
     activities.push([transferText(download), download.bytes / download.totalBytes]);
@@ -112,7 +112,7 @@ function startupOf(
     ]);
   if (activities.length === 0) return undefined;
   return {
-    text: activities.map(([text]) => text).join("; "),
+    text: activities.map(([text]) => text).join('; '),
     share: activities.length === 1 ? activities[0]![1] : undefined,
   };
 }
@@ -120,94 +120,94 @@ function startupOf(
 function waitingText(state: JobState): string {
   if (state.blockedBy !== undefined) return state.blockedBy;
   switch (state.phase) {
-    case "Pending":
-      return "waiting for the operator";
-    case "Queued":
-      return "waiting in the queue";
-    case "Starting":
-      return `starting ${count(state.workers, "worker")}, ${state.ready} ready`;
-    case "Running":
-      return "training begins";
-    case "Restarting":
-      return "waiting to restart";
-    case "Suspended":
-      return "suspended; set spec.suspend to false to resume";
-    case "Succeeded":
-      return "finished";
-    case "Failed":
-      return "failed";
+    case 'Pending':
+      return 'waiting for the operator';
+    case 'Queued':
+      return 'waiting in the queue';
+    case 'Starting':
+      return `starting ${count(state.workers, 'worker')}, ${state.ready} ready`;
+    case 'Running':
+      return 'training begins';
+    case 'Restarting':
+      return 'waiting to restart';
+    case 'Suspended':
+      return 'suspended; set spec.suspend to false to resume';
+    case 'Succeeded':
+      return 'finished';
+    case 'Failed':
+      return 'failed';
   }
 }
 
 /** Formats an event as permanent lines. Transient events produce none. */
 export function eventLines(event: JobEvent, state: JobState): string[] {
   switch (event.event) {
-    case "phase":
+    case 'phase':
       return phaseLines(event, state);
-    case "failure":
+    case 'failure':
       return isRepeated(event, state) ? [] : failureLines(event);
-    case "output":
+    case 'output':
       return [event.text];
-    case "data":
+    case 'data':
       return event.messages.map((message) => `${event.job}: ${message}`);
-    case "initialWeights":
+    case 'initialWeights':
       return event.messages.map((message, at) => (at === 0 ? `${event.job}: ${message}` : `  ${message}`));
-    case "validation":
+    case 'validation':
       return [`${event.job}: ${formatValidation(event)}`];
-    case "waiting":
-    case "ephemeralModel":
+    case 'waiting':
+    case 'ephemeralModel':
       return [`${event.job}: ${event.message}`];
-    case "warning":
+    case 'warning':
       return [`${event.job}: warning: ${event.message}`];
-    case "network":
+    case 'network':
       return [`${event.job}: ${networkText(event)}`];
-    case "ready":
-    case "progress":
+    case 'ready':
+    case 'progress':
       return [];
   }
 }
 
 /** Ranks run the same program, so several often fail in the same way. */
-function isRepeated(failure: Extract<JobEvent, { event: "failure" }>, { failures }: JobState): boolean {
+function isRepeated(failure: Extract<JobEvent, { event: 'failure' }>, { failures }: JobState): boolean {
   const first = failures.find(({ attempt, message }) => attempt === failure.attempt && message === failure.message);
-  return failure.message !== "" && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);
+  return failure.message !== '' && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);
 }
 
 /** Describes NCCL's network: `NCCL uses IB between 8 nodes, bus bandwidth 303 GB/s`. */
 export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): string {
-  const route = nodes > 1 ? `NCCL uses ${name} between ${nodes} nodes` : "NCCL runs within one node";
+  const route = nodes > 1 ? `NCCL uses ${name} between ${nodes} nodes` : 'NCCL runs within one node';
   return busBytesPerSecond === undefined ? route : `${route}, bus bandwidth ${digits(busBytesPerSecond / 1e9)} GB/s`;
 }
 
-function phaseLines(event: Extract<JobEvent, { event: "phase" }>, state: JobState): string[] {
+function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {
   const { job, phase, attempt, message } = event;
-  if (isFinished(phase) || phase === "Pending") return [];
-  const again = attempt > 1 ? ` (attempt ${attempt})` : "";
+  if (isFinished(phase) || phase === 'Pending') return [];
+  const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {
-    case "Queued":
+    case 'Queued':
       return [`${job}: queued`];
-    case "Starting":
-      return [`${job}: starting ${count(state.workers, "worker")}${again}`];
-    case "Running":
-      return [`${job}: training on ${count(state.workers, "worker")}${again}`];
-    case "Restarting":
+    case 'Starting':
+      return [`${job}: starting ${count(state.workers, 'worker')}${again}`];
+    case 'Running':
+      return [`${job}: training on ${count(state.workers, 'worker')}${again}`];
+    case 'Restarting':
       return [`${job}: restarting`];
-    case "Suspended":
-      return [`${job}: suspended${message === "" ? "" : `: ${message}`}`];
+    case 'Suspended':
+      return [`${job}: suspended${message === '' ? '' : `: ${message}`}`];
   }
 }
 
 /** Formats a failure: `mnist: rank 2 failed in attempt 1 at step 40 (peerLost, exit code 10): lost a peer …`. */
-export function failureLines(failure: Extract<JobEvent, { event: "failure" }>): string[] {
-  const who = failure.rank === undefined ? (failure.pod ?? "a worker") : `rank ${failure.rank}`;
-  const code = failure.exitCode === undefined ? "" : `, exit code ${failure.exitCode}`;
-  const step = failure.step === undefined ? "" : ` at step ${failure.step}`;
+export function failureLines(failure: Extract<JobEvent, { event: 'failure' }>): string[] {
+  const who = failure.rank === undefined ? (failure.pod ?? 'a worker') : `rank ${failure.rank}`;
+  const code = failure.exitCode === undefined ? '' : `, exit code ${failure.exitCode}`;
+  const step = failure.step === undefined ? '' : ` at step ${failure.step}`;
   // The class `unknown` is uninformative, so fall back to the message.
-  const known = failure.class === "unknown" ? undefined : failureSummary(failure);
+  const known = failure.class === 'unknown' ? undefined : failureSummary(failure);
   const what = known ?? (failure.message || failure.reason);
-  const more = failure.message === "" || failure.message === what ? "" : `\n${failure.message}`;
-  const detail = more.replaceAll("\n", "\n  ");
+  const more = failure.message === '' || failure.message === what ? '' : `\n${failure.message}`;
+  const detail = more.replaceAll('\n', '\n  ');
   return `${failure.job}: ${who} failed in attempt ${failure.attempt}${step} (${failure.class}${code}): ${what}${detail}`.split(
-    "\n",
+    '\n',
   );
 }

@@ -1,46 +1,46 @@
-import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from "node:worker_threads";
-import type { TrainingState } from "../../../worker/checkpoint/state.ts";
-import { buildTraining } from "../../../worker/compile/build.ts";
-import { defaultCacheDirectory, openExecutableCache } from "../../../worker/compile/executable-cache.ts";
-import { allBuckets } from "../../../worker/compile/plan-counts.ts";
-import type { PlannerOptions } from "../../../worker/compile/planner.ts";
-import type { DeviceAllReduce, Engine, EngineName } from "../../../worker/engine/engine.ts";
-import { openTestEngine } from "../../../worker/engine/testing/test-engines.ts";
-import { EmulatedAllReduce } from "../../../worker/engine/testing/emulated-all-reduce.ts";
-import { splitWarnings } from "../../../worker/inspect/predict.ts";
-import type { MetricSum } from "../../../worker/membership/generated/control.ts";
-import type { TrainingProgram } from "../../../worker/program/define.ts";
-import { DeviceReducer, HostReducer } from "../../../worker/step/gradient-reducer.ts";
-import { runTraining } from "../../../worker/step/run.ts";
-import { SnapshotLock } from "../../../worker/step/snapshot-lock.ts";
-import { cases } from "./cases.ts";
-import { type ProgramSpec, randomProgram } from "./programs.ts";
-import { languageModel, quantizedModel, shardedProgram } from "./sharded-program.ts";
+import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
+import type { TrainingState } from '../../../worker/checkpoint/state.ts';
+import { buildTraining } from '../../../worker/compile/build.ts';
+import { defaultCacheDirectory, openExecutableCache } from '../../../worker/compile/executable-cache.ts';
+import { allBuckets } from '../../../worker/compile/plan-counts.ts';
+import type { PlannerOptions } from '../../../worker/compile/planner.ts';
+import type { DeviceAllReduce, Engine, EngineName } from '../../../worker/engine/engine.ts';
+import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-reduce.ts';
+import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
+import { splitWarnings } from '../../../worker/inspect/predict.ts';
+import type { MetricSum } from '../../../worker/membership/generated/control.ts';
+import type { TrainingProgram } from '../../../worker/program/define.ts';
+import { DeviceReducer, HostReducer } from '../../../worker/step/gradient-reducer.ts';
+import { runTraining } from '../../../worker/step/run.ts';
+import { SnapshotLock } from '../../../worker/step/snapshot-lock.ts';
+import { cases } from './cases.ts';
+import { type ProgramSpec, randomProgram } from './programs.ts';
+import { languageModel, quantizedModel, shardedProgram } from './sharded-program.ts';
 
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
 
 export interface Job {
-  program: ProgramSpec | keyof typeof cases | "languageModel" | "quantizedModel" | Parameters<typeof shardedProgram>;
+  program: ProgramSpec | keyof typeof cases | 'languageModel' | 'quantizedModel' | Parameters<typeof shardedProgram>;
   /** Samples per optimizer update. */
   samples: number;
   updates: number;
   worldSize?: number;
   accumulation?: number;
   engine?: EngineName;
-  reducer?: "host" | "device";
+  reducer?: 'host' | 'device';
   stopAfter?: number;
   /** Only this rank has received the stop request. */
   stoppedRank?: number;
   state?: TrainingState;
   step?: Partial<PlannerOptions>;
   ranksPerPod?: number;
-  precision?: "float32" | "bfloat16";
+  precision?: 'float32' | 'bfloat16';
   /** Adds validation to {@link shardedProgram}. */
   validationEverySteps?: number;
   /** The clock advances by one second per step. */
   checkpointEverySeconds?: number;
   /** How the validation of `step` ends the run. All others give a best model. Snapshots use the state buffer. */
-  interruption?: { step: number; by: "earlyStopping" | "stopRequest" };
+  interruption?: { step: number; by: 'earlyStopping' | 'stopRequest' };
 }
 
 export interface RankResult {
@@ -66,9 +66,9 @@ interface Message {
 /** `built` counts the jobs that rank 0 has compiled. The other ranks wait for it, and load its executables. */
 const { rank, built } = workerData as { rank: number; built: Int32Array };
 const store = openExecutableCache(defaultCacheDirectory(process.env), console.error);
-const channel = new BroadcastChannel("all-reduce");
+const channel = new BroadcastChannel('all-reduce');
 const inbox: Message[] = [];
-channel.addEventListener("message", (event) => inbox.push((event as MessageEvent).data as Message));
+channel.addEventListener('message', (event) => inbox.push((event as MessageEvent).data as Message));
 const sleeper = new Int32Array(new SharedArrayBuffer(4));
 
 /** Mirrors the buckets of the other threads into `group`. */
@@ -110,7 +110,7 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
     return new HostReducer(engine, { ...host, submit, await: wait });
   }
   const { buckets } = group;
-  const start: DeviceAllReduce["start"] = (collective, tensor) => {
+  const start: DeviceAllReduce['start'] = (collective, tensor) => {
     const { bucket, first, elements } = collective;
     send(bucket, engine.read(tensor).slice(first, first + elements) as Float32Array);
     return device.start(collective, tensor);
@@ -131,9 +131,9 @@ function openReducer(engine: Engine, group: EmulatedAllReduce, id: number, world
 }
 
 function programOf({ program, validationEverySteps: everySteps }: Job): TrainingProgram {
-  if (program === "languageModel") return languageModel;
-  if (program === "quantizedModel") return quantizedModel;
-  if (typeof program === "string") return cases[program];
+  if (program === 'languageModel') return languageModel;
+  if (program === 'quantizedModel') return quantizedModel;
+  if (typeof program === 'string') return cases[program];
   if (!Array.isArray(program)) return randomProgram(program);
   const data = () => [{ x: new Float32Array(13 * 24), y: new Float32Array(24) }];
   return { ...shardedProgram(...program), ...(everySteps !== undefined && { validation: { data, everySteps } }) };
@@ -143,7 +143,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const { worldSize = 1, accumulation = 1, interruption } = job;
   const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
-  const engine = job.reducer === "device" ? group.attach(opened, rank) : opened;
+  const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
   const batchSize = job.samples / worldSize / accumulation;
   if (rank > 0) while (Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
   const training = await buildTraining({
@@ -157,11 +157,11 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     singleRank: worldSize === 1,
     ranks: { worldSize, ranksPerPod: job.ranksPerPod ?? 1 },
     compilation: { store },
-    sharding: "None",
+    sharding: 'None',
     ...job.step,
   }).finally(() => rank === 0 && Atomics.store(built, 0, id + 1));
   group.buckets = allBuckets(training);
-  let measures: RankResult["measures"] = [];
+  let measures: RankResult['measures'] = [];
   const warnings = splitWarnings(training, { batchSize, worldSize });
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
@@ -178,9 +178,9 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     checkpointEverySeconds: job.checkpointEverySeconds,
     clock: () => 1000 * batches,
     post: (event) => {
-      if (event.kind === "snapshot") checkpoints.push(event.state);
-      if (event.kind === "completions") completions.push(...event.samples.map(({ completion }) => completion));
-      if (event.kind !== "step") return;
+      if (event.kind === 'snapshot') checkpoints.push(event.state);
+      if (event.kind === 'completions') completions.push(...event.samples.map(({ completion }) => completion));
+      if (event.kind !== 'step') return;
       batches += 1;
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
@@ -190,7 +190,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     reportValidation: async (report) => {
       ({ measures } = report);
       if (report.step !== interruption?.step) return { isBest: interruption !== undefined };
-      return interruption.by === "earlyStopping" ? { isBest: true, stopReason: "no improvement" } : undefined;
+      return interruption.by === 'earlyStopping' ? { isBest: true, stopReason: 'no improvement' } : undefined;
     },
   });
   engine.allReduce?.close();
@@ -207,14 +207,14 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
 }
 
 async function respond({ id, job }: { id: number; job: Job }): Promise<void> {
-  const engine = await openTestEngine(job.reducer === "device" ? "xla" : (job.engine ?? "wasm"), {
-    device: "cpu",
-    precision: job.precision ?? "float32",
+  const engine = await openTestEngine(job.reducer === 'device' ? 'xla' : (job.engine ?? 'wasm'), {
+    device: 'cpu',
+    precision: job.precision ?? 'float32',
   });
   const result = await train(id, job, engine).catch((error: unknown) => error);
   engine.dispose();
   parentPort?.postMessage(result);
 }
 
-parentPort?.on("message", (message: { id: number; job: Job }) => void respond(message));
-parentPort?.postMessage("ready");
+parentPort?.on('message', (message: { id: number; job: Job }) => void respond(message));
+parentPort?.postMessage('ready');

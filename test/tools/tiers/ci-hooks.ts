@@ -1,29 +1,29 @@
 // `.ci/run` makes every mocha process load this file.
-import { appendFileSync, readFileSync } from "node:fs";
-import path from "node:path";
-import { type Context, Runnable } from "mocha";
+import { appendFileSync, readFileSync } from 'node:fs';
+import path from 'node:path';
+import { type Context, Runnable } from 'mocha';
 
-const root = path.resolve(import.meta.dirname, "../../..");
+const root = path.resolve(import.meta.dirname, '../../..');
 const { HAYATE_TEST_TIMES: times, HAYATE_TEST_TIMEOUT_FACTOR: factor } = process.env;
 
 // Unlike mocha's --timeout, this also extends the timeouts that tests set themselves.
 if (factor !== undefined) {
-  const timeout = Reflect.get(Runnable.prototype, "timeout") as (this: Runnable, ...ms: number[]) => Runnable | number;
+  const timeout = Reflect.get(Runnable.prototype, 'timeout') as (this: Runnable, ...ms: number[]) => Runnable | number;
   Object.assign(Runnable.prototype, {
     timeout(this: Runnable, ...ms: number[]) {
       const result = timeout.apply(this, ms);
-      return typeof result === "number" ? result * Number(factor) : result;
+      return typeof result === 'number' ? result * Number(factor) : result;
     },
   });
 }
 
 /** Wall time, and CPU time including that of the children that have exited. Only Linux reports the latter. */
 function clocksMs(): [wall: number, cpu: number] {
-  const stat = process.platform === "linux" ? readFileSync("/proc/self/stat", "utf8") : "";
+  const stat = process.platform === 'linux' ? readFileSync('/proc/self/stat', 'utf8') : '';
   // utime, stime, cutime and cstime of proc_pid_stat(5), in hundredths of a second.
   const ticks = stat
-    .replace(/^.*\) /, "")
-    .split(" ")
+    .replace(/^.*\) /, '')
+    .split(' ')
     .slice(11, 15);
   return [Math.round(performance.now()), 10 * ticks.reduce((sum, each) => sum + Number(each), 0)];
 }

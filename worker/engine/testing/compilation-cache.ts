@@ -1,10 +1,10 @@
-import { createHash, randomUUID } from "node:crypto";
-import * as fs from "node:fs";
-import path from "node:path";
-import { cacheRoot } from "../install/cache.ts";
-import { addonFileName } from "../install/xla/paths.ts";
-import { encodeCompileOptions } from "../xla/pjrt/addon-client.ts";
-import type { Executable, PjrtClient, XlaOptions } from "../xla/pjrt/client.ts";
+import { createHash, randomUUID } from 'node:crypto';
+import * as fs from 'node:fs';
+import path from 'node:path';
+import { cacheRoot } from '../install/cache.ts';
+import { addonFileName } from '../install/xla/paths.ts';
+import { encodeCompileOptions } from '../xla/pjrt/addon-client.ts';
+import type { Executable, PjrtClient, XlaOptions } from '../xla/pjrt/client.ts';
 
 const maxUnusedMs = 14 * 24 * 3600 * 1000;
 const addon = addonFileName();
@@ -17,17 +17,17 @@ const pruned = new Set<string>();
  */
 export function withCompilationCache<Client extends PjrtClient>(
   client: Client,
-  directory = cacheRoot(process.env, "test-executables"),
+  directory = cacheRoot(process.env, 'test-executables'),
 ): Client {
-  if (client.platform !== "cpu") return client;
+  if (client.platform !== 'cpu') return client;
   const [compile, compileSync] = [client.compile.bind(client), client.compileSync.bind(client)];
   const serialize = client.serialize.bind(client);
   /** The CPU plugin omits the machine code when it serializes a deserialized executable. */
   const loadedFrom = new WeakMap<Executable, Uint8Array>();
 
   function fileOf(text: string, options: XlaOptions): string {
-    const hash = createHash("sha256").update(addon).update(client.fingerprint).update(encodeCompileOptions(options));
-    return path.join(directory, hash.update(text).digest("hex"));
+    const hash = createHash('sha256').update(addon).update(client.fingerprint).update(encodeCompileOptions(options));
+    return path.join(directory, hash.update(text).digest('hex'));
   }
 
   function load(file: string): Executable | undefined {

@@ -1,30 +1,30 @@
-import { env } from "node:process";
-import { type Engine, EngineError, type EngineSettings } from "../engine.ts";
-import { XlaEngine } from "./engine.ts";
-import { compilationConcurrency, Executables } from "./executables.ts";
-import { NcclAllReduce } from "./nccl/all-reduce.ts";
-import type { PjrtClient } from "./pjrt/client.ts";
-import { openPjrtClient } from "./pjrt/open.ts";
+import { env } from 'node:process';
+import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
+import { XlaEngine } from './engine.ts';
+import { compilationConcurrency, Executables } from './executables.ts';
+import { NcclAllReduce } from './nccl/all-reduce.ts';
+import type { PjrtClient } from './pjrt/client.ts';
+import { openPjrtClient } from './pjrt/open.ts';
 
 /** @throws EngineError `engineMissing` if the plugin is not installed, or the device cannot run these settings */
 export function openXlaEngine(settings: EngineSettings, client = openPjrtClient(settings.device, env)): Engine {
   const problem = precisionProblem(client, settings);
   if (problem !== undefined) {
     client.dispose();
-    throw new EngineError("engineMissing", problem);
+    throw new EngineError('engineMissing', problem);
   }
   const executables = new Executables(client, settings, compilationConcurrency);
-  const allReduce = settings.device === "gpu" ? new NcclAllReduce(client, settings) : undefined;
+  const allReduce = settings.device === 'gpu' ? new NcclAllReduce(client, settings) : undefined;
   return new XlaEngine(client, executables, settings, allReduce);
 }
 
 export function precisionProblem(
-  { platform, deviceName, computeCapability }: Pick<PjrtClient, "platform" | "deviceName" | "computeCapability">,
+  { platform, deviceName, computeCapability }: Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability'>,
   { precision }: EngineSettings,
 ): string | undefined {
-  if (precision !== "bfloat16" || platform === "cpu" || computeCapability >= 8) return undefined;
+  if (precision !== 'bfloat16' || platform === 'cpu' || computeCapability >= 8) return undefined;
   return (
     `training.precision is BFloat16, but the ${deviceName} has compute capability ${computeCapability.toFixed(1)}; ` +
-    "set it to Float32, or use a GPU with 8.0 (Ampere) or newer"
+    'set it to Float32, or use a GPU with 8.0 (Ampere) or newer'
   );
 }

@@ -1,45 +1,45 @@
-import type { MessagePort } from "node:worker_threads";
-import type { WorkerConfig } from "@hayate/crds/worker-config.ts";
+import type { MessagePort } from 'node:worker_threads';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import {
   byteChunks,
   hasShardedWeights,
   shardCount,
   smallStateBytes,
   totalBytes,
-} from "../../checkpoint/state-buffer.ts";
-import { openAllReduce } from "../../communication/open.ts";
-import { hasTwoLevels } from "../../communication/schedule/sharding.ts";
-import { bucketBytes } from "../../communication/types.ts";
-import { buildOptionsOf, buildTraining, type CompiledTraining, describeTraining } from "../../compile/build.ts";
-import { budgetBytesOf, targetOf } from "../../compile/plan-target.ts";
-import type { BuildSummary, DeviceHandshake } from "../../compile/summary.ts";
-import { DataThread } from "../../data/data-thread.ts";
-import { totalSteps } from "../../data/epochs.ts";
-import { attentionFallback } from "../../engine/attention-choice.ts";
-import { calibrateDevices } from "../../engine/calibrate-devices.ts";
-import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from "../../engine/engine.ts";
-import { openEngine } from "../../engine/open.ts";
-import { failureOf, withDoctorHint } from "../../errors/classify.ts";
-import type { StateTensor } from "../../graph/saved-model.ts";
-import { checkDeclaredSize } from "../../hugging-face/load-weights.ts";
-import { Caller } from "../../io/thread-calls.ts";
-import type { ValidationReport } from "../../membership/generated/control.ts";
-import { layerNames, memoryProfile } from "../../memory/profile.ts";
-import { initialWeightsSource } from "../../model-files/initial-weights.ts";
-import type { TrainingProgram } from "../../program/define.ts";
-import { programDirectory } from "../../program/directory.ts";
-import { loadProgram, moduleFile } from "../../program/load.ts";
-import { parseParameters, withValidationSchedule } from "../../program/parameters.ts";
-import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from "../../step/gradient-reducer.ts";
-import type { SnapshotBuffer } from "../../step/memory-snapshots.ts";
-import { runTraining } from "../../step/run.ts";
-import { SnapshotLock } from "../../step/snapshot-lock.ts";
-import { StorageError } from "../../storage/storage-error.ts";
-import type { ValidationOutcome } from "../../validation/early-stopping.ts";
-import { describeOptimizer, identify } from "./identify.ts";
-import { type InitializeRequest, initialize } from "./initialize.ts";
-import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from "./messages.ts";
-import { packMessage, unpackMessage } from "./pack.ts";
+} from '../../checkpoint/state-buffer.ts';
+import { openAllReduce } from '../../communication/open.ts';
+import { hasTwoLevels } from '../../communication/schedule/sharding.ts';
+import { bucketBytes } from '../../communication/types.ts';
+import { buildOptionsOf, buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
+import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
+import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
+import { DataThread } from '../../data/data-thread.ts';
+import { totalSteps } from '../../data/epochs.ts';
+import { attentionFallback } from '../../engine/attention-choice.ts';
+import { calibrateDevices } from '../../engine/calibrate-devices.ts';
+import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
+import { openEngine } from '../../engine/open.ts';
+import { failureOf, withDoctorHint } from '../../errors/classify.ts';
+import type { StateTensor } from '../../graph/saved-model.ts';
+import { checkDeclaredSize } from '../../hugging-face/load-weights.ts';
+import { Caller } from '../../io/thread-calls.ts';
+import type { ValidationReport } from '../../membership/generated/control.ts';
+import { layerNames, memoryProfile } from '../../memory/profile.ts';
+import { initialWeightsSource } from '../../model-files/initial-weights.ts';
+import type { TrainingProgram } from '../../program/define.ts';
+import { programDirectory } from '../../program/directory.ts';
+import { loadProgram, moduleFile } from '../../program/load.ts';
+import { parseParameters, withValidationSchedule } from '../../program/parameters.ts';
+import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
+import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
+import { runTraining } from '../../step/run.ts';
+import { SnapshotLock } from '../../step/snapshot-lock.ts';
+import { StorageError } from '../../storage/storage-error.ts';
+import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { describeOptimizer, identify } from './identify.ts';
+import { type InitializeRequest, initialize } from './initialize.ts';
+import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from './messages.ts';
+import { packMessage, unpackMessage } from './pack.ts';
 
 export interface ProgramAndEngine {
   program: TrainingProgram;
@@ -55,12 +55,12 @@ export function serveCompute(
   change: (opened: ProgramAndEngine) => ProgramAndEngine = (opened) => opened,
 ): void {
   const compute = new Compute(port, change);
-  port.on("message", (message: ToCompute) => void compute.handle(unpackMessage(message)));
+  port.on('message', (message: ToCompute) => void compute.handle(unpackMessage(message)));
 }
 
-type Build = Extract<ToCompute, { kind: "build" }>;
-type Connect = Extract<ToCompute, { kind: "connect" }>;
-type Start = Extract<ToCompute, { kind: "start" }>;
+type Build = Extract<ToCompute, { kind: 'build' }>;
+type Connect = Extract<ToCompute, { kind: 'connect' }>;
+type Start = Extract<ToCompute, { kind: 'start' }>;
 
 const progressIntervalMs = 2000;
 
@@ -68,7 +68,7 @@ class Compute {
   readonly #port: MessagePort;
   readonly #change: (opened: ProgramAndEngine) => ProgramAndEngine;
   readonly #storeCalls = new Caller<StoreRequest, Uint8Array | undefined>((call) =>
-    this.#post({ kind: "storeRequest", ...call }),
+    this.#post({ kind: 'storeRequest', ...call }),
   );
   /** A proxy for the main thread's store. */
   readonly #store: ExecutableStore = {
@@ -96,39 +96,39 @@ class Compute {
       await this.#dispatch(message);
     } catch (error) {
       if (error instanceof StorageError)
-        this.#post({ kind: "failed", class: "storage", reason: "Storage", message: error.message });
+        this.#post({ kind: 'failed', class: 'storage', reason: 'Storage', message: error.message });
       else this.#post(failureOf(error, this.#stepsDone, this.#module));
     }
   }
 
   async #dispatch(message: ToCompute): Promise<void> {
     switch (message.kind) {
-      case "build":
+      case 'build':
         return this.#build(message);
-      case "connect":
+      case 'connect':
         return this.#connect(message);
-      case "initialize":
+      case 'initialize':
         return this.#initialize(message);
-      case "broadcast":
+      case 'broadcast':
         return this.#broadcast(message.state);
-      case "release":
+      case 'release':
         return this.#snapshotLock.release();
-      case "keepSnapshots":
+      case 'keepSnapshots':
         this.#snapshotBuffer = { tensors: message.state.tensors, step: message.step };
         return;
-      case "start":
+      case 'start':
         return this.#start(message);
-      case "storeResponse":
+      case 'storeResponse':
         return this.#storeCalls.receive(message);
-      case "stop":
+      case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
         // Stop waiting for the validation decision, since other ranks may stop without validating. The final validation
         // is the exception: every rank runs it.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
-      case "snapshotDecision":
+      case 'snapshotDecision':
         return this.#snapshotDecision.resolve(message.isAgreed);
-      case "validationDecision":
+      case 'validationDecision':
         this.#pendingValidation?.resolve(message.decision);
     }
   }
@@ -158,25 +158,25 @@ class Compute {
       onTraced: ({ pretrained }) => {
         const { source, weights = [] } = pretrained ?? {};
         if (source === undefined || initialWeightsSource(opened.program, parameters, {}) !== undefined) return;
-        const names = new Set(weights.flatMap(({ name, role }) => (role === "adapter" ? [] : name)));
-        this.#post({ kind: "pretrained", source, names });
+        const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
+        this.#post({ kind: 'pretrained', source, names });
       },
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
-      compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: "progress", compilation }) },
+      compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     const { allReduce } = compiled.request.engine;
     const built = await describeTraining(compiled);
     const fingerprint = opened.program.data === loaded.data ? await fingerprinting : undefined;
     if (fingerprint?.randomnessProblem !== undefined)
-      this.#post({ kind: "warning", reason: "UnseededData", message: fingerprint.randomnessProblem });
+      this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
     const summaries = fingerprint?.summaries ?? [];
-    const truncation = summaries.flatMap(({ warning }) => warning ?? []).join("; ");
-    if (truncation !== "") this.#post({ kind: "warning", reason: "RowsTruncated", message: truncation });
+    const truncation = summaries.flatMap(({ warning }) => warning ?? []).join('; ');
+    if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     // In other precisions, plain attention is the only kind.
     const fallbacks =
-      settings.precision === "bfloat16" ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
-    if (fallbacks.length > 0) this.#post({ kind: "warning", reason: "AttentionFallback", message: fallbacks[0]! });
+      settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
+    if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
     this.#post({
       ...built,
       ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
@@ -202,7 +202,7 @@ class Compute {
     return (progress) => {
       if (performance.now() - reportedMs < progressIntervalMs) return;
       reportedMs = performance.now();
-      this.#post({ kind: "progress", ...progress });
+      this.#post({ kind: 'progress', ...progress });
     };
   }
 
@@ -214,13 +214,13 @@ class Compute {
     allReduce.connect(uniqueId, { ...config, ranksPerPod }, watch);
     const maxBytes = Math.max(...training.buckets.map(bucketBytes));
     const constants = calibrateDevices(engine, allReduce, config.worldSize, maxBytes);
-    this.#post({ kind: "connected", constants });
+    this.#post({ kind: 'connected', constants });
   }
 
-  #broadcast({ tensors }: Start["state"]): void {
+  #broadcast({ tensors }: Start['state']): void {
     const { engine } = this.#requireBuilt().training.request;
     deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
-    this.#post({ kind: "broadcastDone" });
+    this.#post({ kind: 'broadcastDone' });
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
@@ -254,7 +254,7 @@ class Compute {
   }
 
   /** Page-locks the part of the state buffer that snapshots overwrite. */
-  #pin({ tensors }: Start["state"]): void {
+  #pin({ tensors }: Start['state']): void {
     const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
     try {
       this.#requireBuilt().training.request.engine.compiler?.pin(memory);
@@ -262,7 +262,7 @@ class Compute {
       // Takes the page faults now, instead of during the first snapshot.
       for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);
       this.#post({
-        kind: "warning",
+        kind: 'warning',
         message: `checkpoints will pause training for longer: ${(error as Error).message}`,
       });
     }
@@ -270,25 +270,25 @@ class Compute {
 
   #proposeSnapshot(isReady: boolean): Promise<boolean> {
     this.#snapshotDecision = Promise.withResolvers();
-    this.#post({ kind: "snapshotProposal", isReady });
+    this.#post({ kind: 'snapshotProposal', isReady });
     return this.#snapshotDecision.promise;
   }
 
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
     const { promise, resolve } = Promise.withResolvers<ValidationOutcome | undefined>();
     this.#pendingValidation = { isLast: measured.step === this.#requireBuilt().steps, resolve };
-    this.#post({ kind: "validationReport", measured });
+    this.#post({ kind: 'validationReport', measured });
     return await promise;
   }
 
   #requireBuilt(): { training: CompiledTraining; config: WorkerConfig; steps: number } {
-    if (this.#built === undefined) throw new Error("the first message must be build");
+    if (this.#built === undefined) throw new Error('the first message must be build');
     return this.#built;
   }
 
   #post(message: FromCompute): void {
-    if (message.kind === "step") this.#stepsDone = message.step;
-    if (message.kind === "snapshot" || message.kind === "best") this.#snapshotLock.acquire();
+    if (message.kind === 'step') this.#stepsDone = message.step;
+    if (message.kind === 'snapshot' || message.kind === 'best') this.#snapshotLock.acquire();
     this.#port.postMessage(packMessage(message));
   }
 }
@@ -307,8 +307,8 @@ function readData(
     // Expires before the all-reduce of the peers that wait for this rank, so that the data is the reported cause.
     batchMs: 800 * communication.timeoutSeconds,
     slowMs: 30_000,
-    warn: (message: string) => post({ kind: "warning", message }),
-    onTokenized: (tokenizedRows: number) => post({ kind: "progress", tokenizedRows }),
+    warn: (message: string) => post({ kind: 'warning', message }),
+    onTokenized: (tokenizedRows: number) => post({ kind: 'progress', tokenizedRows }),
   };
   const reading = DataThread.open({ program, directory, rawParameters, context }, timeouts);
   reading.catch(() => {}); // the caller awaits it later
@@ -344,7 +344,7 @@ function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandsha
 function openReducer(training: CompiledTraining, allReduce: GradientAllReduce, firstStep: number): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
-  if (allReduce.kind === "host") return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
+  if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
   return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce);
 }
 

@@ -1,5 +1,5 @@
-import assert from "node:assert/strict";
-import { CompilationTracker } from "./compilation.ts";
+import assert from 'node:assert/strict';
+import { CompilationTracker } from './compilation.ts';
 
 function open(rank: number) {
   let nowMs = 0;
@@ -16,8 +16,8 @@ function open(rank: number) {
   return { tracker, lines, wait };
 }
 
-describe("CompilationTracker", () => {
-  it("reports progress until the first step has ended", () => {
+describe('CompilationTracker', () => {
+  it('reports progress until the first step has ended', () => {
     const { tracker, lines, wait } = open(0);
     tracker.update({ done: 0, cached: 0, total: 3 });
     tracker.update({ done: 2, cached: 1, total: 3 });
@@ -31,14 +31,14 @@ describe("CompilationTracker", () => {
     tracker.stepEnded();
     wait(5);
     assert.deepEqual(lines, [
-      "compiling: 0/3 executables, 0 s",
-      "compiling: 2/3 executables, 60 s",
-      "executables ready after 60.0 s: 2 compiled, 1 from the cache",
-      "running the first step, which loads the kernels: 20 s",
+      'compiling: 0/3 executables, 0 s',
+      'compiling: 2/3 executables, 60 s',
+      'executables ready after 60.0 s: 2 compiled, 1 from the cache',
+      'running the first step, which loads the kernels: 20 s',
     ]);
   });
 
-  it("does not count the validation of step 0 as the first step", () => {
+  it('does not count the validation of step 0 as the first step', () => {
     const { tracker, wait } = open(0);
     tracker.update({ done: 1, cached: 0, total: 1 });
     tracker.trainingStarted(true);
@@ -52,7 +52,7 @@ describe("CompilationTracker", () => {
     assert.deepEqual(tracker.status, {});
   });
 
-  it("adds a compilation during training to the totals, but not to the status", () => {
+  it('adds a compilation during training to the totals, but not to the status', () => {
     const { tracker, lines, wait } = open(1);
     for (const cached of [1, 0]) {
       tracker.update({ done: 0, cached: 0, total: 1 });
@@ -62,10 +62,10 @@ describe("CompilationTracker", () => {
       tracker.stepEnded();
     }
     assert.deepEqual([tracker.totals, tracker.status], [{ compiled: 1, cached: 1, seconds: 4 }, {}]);
-    assert.equal(lines[0], "waiting for rank 0 to compile: 0/1 executables, 0 s");
+    assert.equal(lines[0], 'waiting for rank 0 to compile: 0/1 executables, 0 s');
   });
 
-  it("is silent on an engine without a compiler", () => {
+  it('is silent on an engine without a compiler', () => {
     const { tracker, lines, wait } = open(0);
     tracker.trainingStarted();
     wait(20);

@@ -1,5 +1,5 @@
-import type { WorkerReport } from "@hayate/crds/worker-config.ts";
-import type { CompileProgress } from "../../engine/engine.ts";
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { CompileProgress } from '../../engine/engine.ts';
 
 /** Interval between log messages while a rank compiles or runs a slow first step. */
 export const progressIntervalMs = 5000;
@@ -41,7 +41,7 @@ export class CompilationTracker {
     }
     if (done < total) return;
     const seconds = this.#secondsSince(this.#compilingSinceMs).toFixed(1);
-    const source = this.#rank === 0 ? "the cache" : "rank 0";
+    const source = this.#rank === 0 ? 'the cache' : 'rank 0';
     this.#log(`executables ready after ${seconds} s: ${done - cached} compiled, ${cached} from ${source}`);
     this.#totals = this.totals;
     this.#compilingSinceMs = undefined;
@@ -67,7 +67,7 @@ export class CompilationTracker {
     const { firstStepSeconds } = this.status;
     if (this.#latest !== undefined && this.#compilingSinceMs !== undefined) {
       const { done, total } = this.#latest;
-      const what = this.#rank === 0 || this.#isTraining || done > 0 ? "compiling" : "waiting for rank 0 to compile";
+      const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
       this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
     } else if (firstStepSeconds !== undefined && firstStepSeconds > 1) {
       this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
@@ -85,7 +85,7 @@ export class CompilationTracker {
   }
 
   /** Fields of /status. */
-  get status(): Pick<WorkerReport, "compilation" | "firstStepSeconds" | "initialValidationSeconds"> {
+  get status(): Pick<WorkerReport, 'compilation' | 'firstStepSeconds' | 'initialValidationSeconds'> {
     const since = (ms: number) => Math.round(this.#secondsSince(ms));
     if (this.#validatingSinceMs !== undefined) return { initialValidationSeconds: since(this.#validatingSinceMs) };
     if (this.#firstStepSinceMs !== undefined) return { firstStepSeconds: since(this.#firstStepSinceMs) };

@@ -1,7 +1,7 @@
-import { access, constants } from "node:fs/promises";
-import path from "node:path";
-import { defaultStorageTimeoutSeconds } from "@hayate/crds/checkpoint.ts";
-import type { ReportedWarning } from "@hayate/crds/warnings.ts";
+import { access, constants } from 'node:fs/promises';
+import path from 'node:path';
+import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   describeTransfer,
@@ -11,33 +11,33 @@ import {
   type Straggler,
   type Transfer,
   type WorkerReport,
-} from "@hayate/crds/worker-config.ts";
-import { type Completion, type History, type ValidationResult, withValidation } from "../../checkpoint/history.ts";
-import { type RunResult, redactedReport } from "../../checkpoint/result.ts";
-import { type SentBytes, sentBytes } from "../../communication/collective/sent-bytes.ts";
-import type { BuildSummary } from "../../compile/summary.ts";
-import { totalSteps } from "../../data/epochs.ts";
-import type { Termination } from "../../errors/termination.ts";
-import { formatBytes } from "../../format.ts";
-import type { StepTotals } from "../../membership/generated/control.ts";
-import { programDirectory } from "../../program/directory.ts";
-import type { StepDone } from "../../step/messages.ts";
-import { defaultStorage } from "../../storage/open-storage.ts";
-import { storageError } from "../../storage/storage-error.ts";
-import { delayBreakdown } from "../../timeline/delay-breakdown.ts";
-import type { RecordedStep } from "../../timeline/recorded-step.ts";
-import { CallbackRunner } from "../callbacks/runner.ts";
-import type { Finished } from "../compute/link.ts";
-import type { StartupProgress } from "../compute/messages.ts";
-import { type Context, times } from "../context.ts";
-import { telemetryAddress } from "../environment.ts";
-import { overdueAfterMs, watchWrite } from "../state/checkpoint-watchdog.ts";
-import { jobStorage } from "../state/job-storage.ts";
-import { checkpointDirectory } from "../state/restore.ts";
-import { TensorBoardRun } from "../tensorboard/run.ts";
-import { CompilationTracker, progressIntervalMs } from "./compilation.ts";
-import { serveTelemetry } from "./http.ts";
-import { createMetrics, type Metrics } from "./metrics.ts";
+} from '@hayate/crds/worker-config.ts';
+import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
+import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
+import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
+import { totalSteps } from '../../data/epochs.ts';
+import type { Termination } from '../../errors/termination.ts';
+import { formatBytes } from '../../format.ts';
+import type { StepTotals } from '../../membership/generated/control.ts';
+import { programDirectory } from '../../program/directory.ts';
+import type { StepDone } from '../../step/messages.ts';
+import { defaultStorage } from '../../storage/open-storage.ts';
+import { storageError } from '../../storage/storage-error.ts';
+import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
+import type { RecordedStep } from '../../timeline/recorded-step.ts';
+import { CallbackRunner } from '../callbacks/runner.ts';
+import type { Finished } from '../compute/link.ts';
+import type { StartupProgress } from '../compute/messages.ts';
+import { type Context, times } from '../context.ts';
+import { telemetryAddress } from '../environment.ts';
+import { overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
+import { jobStorage } from '../state/job-storage.ts';
+import { checkpointDirectory } from '../state/restore.ts';
+import { TensorBoardRun } from '../tensorboard/run.ts';
+import { CompilationTracker, progressIntervalMs } from './compilation.ts';
+import { serveTelemetry } from './http.ts';
+import { createMetrics, type Metrics } from './metrics.ts';
 import {
   beginRun,
   finalReport,
@@ -51,7 +51,7 @@ import {
   withRecorded,
   withStep,
   workerReport,
-} from "./report.ts";
+} from './report.ts';
 
 interface RestoredRun {
   state?: { step: number; samples?: number | undefined };
@@ -70,14 +70,14 @@ export class Telemetry {
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
   #download: Transfer | undefined;
-  #preparation: Pick<WorkerReport, "tokenizedRows" | "estimatedPlans" | "loading"> = {};
-  #saving: WorkerReport["saving"];
+  #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
+  #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
   /** The steps whose mean loss over all ranks has not arrived yet. That takes up to two heartbeats. */
   readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
-  #lostPeer: WorkerReport["lostPeer"];
+  #lostPeer: WorkerReport['lostPeer'];
   /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
@@ -124,7 +124,7 @@ export class Telemetry {
   /** Flushes the TensorBoard logs and the callbacks. */
   async close(): Promise<void> {
     for (const step of this.#pending.splice(0)) this.#plot(step, step.ownLoss);
-    await Promise.all([this.#board?.close(), this.#callbacks?.end("interrupted", times.callbacksInterruptedMs)]);
+    await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
   }
 
   /** Marks the worker unready, and names the lost rank to the operator. */
@@ -145,7 +145,7 @@ export class Telemetry {
       ...this.#compilation.status,
       ...this.#preparation,
       ...(this.#saving && { saving: this.#saving }),
-      ...(this.#download && { [this.#download.kind === "export" ? "export" : "download"]: this.#download }),
+      ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
     };
     return this.#run.rank === 0 && (report.totalSteps > 0 || isOfStartup(report)) ? report : undefined;
   }
@@ -162,7 +162,7 @@ export class Telemetry {
   }
 
   /** Undefined once the checkpoint has been written. */
-  saving(progress: WorkerReport["saving"]): void {
+  saving(progress: WorkerReport['saving']): void {
     this.#saving = progress;
   }
 
@@ -205,7 +205,7 @@ export class Telemetry {
   }
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
-  started(built: BuildSummary, agreed: NonNullable<Run["agreed"]>, step: number, earlier: RestoredRun = {}): void {
+  started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
     const { outcome, history, initialWeights, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
@@ -246,7 +246,7 @@ export class Telemetry {
     const directory = programDirectory(process.env, process.cwd());
     return new CallbackRunner({ program, directory, seed, context }, (message) => {
       log.warn(message);
-      this.recordWarning({ reason: "CallbackFailed", message });
+      this.recordWarning({ reason: 'CallbackFailed', message });
     });
   }
 
@@ -284,7 +284,7 @@ export class Telemetry {
       learningRate,
       samplesPerSecond: this.#context.config.training.globalBatchSize / Math.max(seconds, 1e-9),
     };
-    this.#callbacks?.report({ kind: "step", step, timeMs, metrics });
+    this.#callbacks?.report({ kind: 'step', step, timeMs, metrics });
   }
 
   /** Adds a profiled step of rank 0 to the timeline. */
@@ -349,7 +349,7 @@ export class Telemetry {
     this.#metrics.validated(result);
     this.#board?.validated(result);
     const { step, metrics } = result;
-    this.#callbacks?.report({ kind: "validation", step, timeMs: this.#context.now().getTime(), metrics });
+    this.#callbacks?.report({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
   }
 
   generated({ step, samples }: { step: number; samples: Completion[] }): void {
@@ -385,13 +385,13 @@ export class Telemetry {
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
-    await this.#callbacks?.end("finished", times.callbacksFinishedMs);
+    await this.#callbacks?.end('finished', times.callbacksFinishedMs);
     const bytesByCollective = this.#bytesByCollective();
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
     const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
     const final = finalReport(this.#run, { seconds, bytesByCollective, host });
-    if (await isWritable(".")) await writeReport(".", final);
+    if (await isWritable('.')) await writeReport('.', final);
     return { report: workerReport(this.#run), final };
   }
 }
@@ -405,7 +405,7 @@ async function isWritable(directory: string): Promise<boolean> {
 
 /** Atomically writes `reports/<rank>.json` under `directory`. Throws StorageError. */
 export async function writeReport(directory: string, report: FinalReport): Promise<string> {
-  const outputPath = path.join(directory, "reports");
+  const outputPath = path.join(directory, 'reports');
   const file = path.join(outputPath, `${report.rank}.json`);
   try {
     await defaultStorage.write(file, [Buffer.from(`${JSON.stringify(redactedReport(report), null, 2)}\n`)]);

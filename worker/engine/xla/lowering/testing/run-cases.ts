@@ -1,28 +1,28 @@
-import assert from "node:assert/strict";
-import { env } from "node:process";
-import { type Computation, elementTypes, type TensorType } from "../../../computation.ts";
-import type { Engine } from "../../../engine.ts";
-import { type KernelCall, mapInputs } from "../../../kernel-call.ts";
-import { generator } from "../../../random.ts";
-import { type DType, elementsOf, type HostData } from "../../../tensor.ts";
-import { withCompilationCache } from "../../../testing/compilation-cache.ts";
-import type { KernelCase, Operand } from "../../../testing/kernel-cases.ts";
-import { installProblem, testSettings } from "../../../testing/native-setup.ts";
-import { skipTest } from "../../../testing/skip.ts";
-import type { PjrtClient } from "../../pjrt/client.ts";
-import { openPjrtClient } from "../../pjrt/open.ts";
-import { inferOutputs, lowerComputation } from "../lower.ts";
-import type { Precision } from "../stablehlo/ops.ts";
+import assert from 'node:assert/strict';
+import { env } from 'node:process';
+import { type Computation, elementTypes, type TensorType } from '../../../computation.ts';
+import type { Engine } from '../../../engine.ts';
+import { type KernelCall, mapInputs } from '../../../kernel-call.ts';
+import { generator } from '../../../random.ts';
+import { type DType, elementsOf, type HostData } from '../../../tensor.ts';
+import { withCompilationCache } from '../../../testing/compilation-cache.ts';
+import type { KernelCase, Operand } from '../../../testing/kernel-cases.ts';
+import { installProblem, testSettings } from '../../../testing/native-setup.ts';
+import { skipTest } from '../../../testing/skip.ts';
+import type { PjrtClient } from '../../pjrt/client.ts';
+import { openPjrtClient } from '../../pjrt/open.ts';
+import { inferOutputs, lowerComputation } from '../lower.ts';
+import type { Precision } from '../stablehlo/ops.ts';
 
 export interface HostTensor extends TensorType {
   data: HostData;
 }
 
-const arrayOf = ({ type }: TensorType) => (type === "f32" ? Float32Array : type === "i32" ? Int32Array : Uint8Array);
+const arrayOf = ({ type }: TensorType) => (type === 'f32' ? Float32Array : type === 'i32' ? Int32Array : Uint8Array);
 
 /** Opens the test device, or skips the suite if its plugin is not installed. */
 export function openTestClient(suite: Mocha.Context): PjrtClient {
-  const problem = testSettings.device === "gpu" ? undefined : installProblem(env, "cpu");
+  const problem = testSettings.device === 'gpu' ? undefined : installProblem(env, 'cpu');
   if (problem !== undefined) return skipTest(suite, problem);
   return withCompilationCache(openPjrtClient(testSettings.device, env));
 }
@@ -38,11 +38,11 @@ function callOf(
   define: (tensor: HostTensor, dtype: DType) => number,
 ): KernelCall {
   const random = generator(5);
-  const sample = ({ shape, dtype = "float32", from = -1, to = 1, values }: Operand) => {
+  const sample = ({ shape, dtype = 'float32', from = -1, to = 1, values }: Operand) => {
     const type = { shape, type: elementTypes[dtype] };
     const numbers = Array.from({ length: elementsOf(shape) }, (_, at) => values?.[at] ?? from + (to - from) * random());
-    const data = new (arrayOf(type))(dtype === "float32" ? numbers : numbers.map(Math.floor));
-    const isTruncated = precision === "bfloat16" && data instanceof Float32Array;
+    const data = new (arrayOf(type))(dtype === 'float32' ? numbers : numbers.map(Math.floor));
+    const isTruncated = precision === 'bfloat16' && data instanceof Float32Array;
     return define({ ...type, data: isTruncated ? truncateToBfloat16(data) : data }, dtype);
   };
   const ids = Object.entries(inputs).map(([name, given]) => [
@@ -63,7 +63,7 @@ export function runComputation(
   const { platform, computeCapability } = client;
   const { text, notes } = lowerComputation(computation, { platform, computeCapability, precision });
   // Hundreds of tiny kernels are not worth optimizing.
-  const executable = client.compileSync(text, platform === "cpu" ? { xla_backend_optimization_level: 0 } : {});
+  const executable = client.compileSync(text, platform === 'cpu' ? { xla_backend_optimization_level: 0 } : {});
   const buffers = parameters.map((id, at) => client.upload(inputs[at]!, values[id]!));
   const returned = client.execute(executable, buffers);
   const outputs = [...results, ...updates.map(({ value }) => value)].map((id, at) => {
@@ -86,9 +86,9 @@ export function runCases(client: PjrtClient, cases: readonly KernelCase[], preci
   const define = ({ data, shape, type }: HostTensor) => {
     const x = declare({ shape, type });
     parameters.set(x, data);
-    if (precision !== "bfloat16" || type !== "f32") return x;
-    const rounded = declare({ shape, type: "bf16" });
-    calls.push({ kernel: "Identity", inputs: { x }, attrs: {}, outputs: [rounded] });
+    if (precision !== 'bfloat16' || type !== 'f32') return x;
+    const rounded = declare({ shape, type: 'bf16' });
+    calls.push({ kernel: 'Identity', inputs: { x }, attrs: {}, outputs: [rounded] });
     return rounded;
   };
   const results = cases.map((subject) => {
@@ -104,7 +104,7 @@ export function runCases(client: PjrtClient, cases: readonly KernelCase[], preci
 
 /** Runs a case on another engine, with the same operands as {@link runCases}. */
 export function runReference(engine: Engine, subject: KernelCase, precision: Precision): HostTensor[] {
-  const handles: ReturnType<Engine["run"]> = [];
+  const handles: ReturnType<Engine['run']> = [];
   const call = callOf(
     subject,
     precision,
@@ -128,7 +128,7 @@ export function assertClose(
   actual: ArrayLike<number>,
   expected: ArrayLike<number>,
   tolerance: number,
-  name = "output",
+  name = 'output',
 ): void {
   assert.equal(actual.length, expected.length);
   const wanted = Array.from(expected);
