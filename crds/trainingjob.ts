@@ -239,7 +239,7 @@ const decimals = {
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
-    .describe('Lower bound on the step time, assuming an optimal all-reduce schedule.'),
+    .describe('Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.'),
 };
 
 /** Converts the fields that are numbers in a worker's report, and strings in the status. */

@@ -1088,7 +1088,7 @@ spec:
                       maxLength: 32
                     stepLowerBoundSeconds:
                       type: string
-                      description: Lower bound on the step time, assuming an optimal all-reduce schedule.
+                      description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.
                       maxLength: 32
                     validation:
                       type: object

@@ -59,6 +59,20 @@ describe('the progress of a job that compiles', () => {
     assert.equal(plainProgress(state), 'gpt2: step 0/100, first step running for 12 s');
   });
 
+  it('shows the startup of an attempt that restarts', () => {
+    const restarting: JobState = { ...starting, phase: 'Restarting', workers: 2, ready: 1 };
+    assert.equal(progressLine(restarting, 80), 'gpt2  restarting, 1 of 2 workers ready');
+    const download = { bytes: 2 ** 20, totalBytes: 2 ** 21, kind: 'checkpoint' } as const;
+    const reading = { ...restarting, report: { ...report, download } };
+    assert.equal(plainProgress(reading), 'gpt2: reading the checkpoint, 1.00 MiB of 2.00 MiB');
+  });
+
+  it('says that the final validation is running', () => {
+    const state: JobState = { ...starting, phase: 'Running', report: { ...report, step: 100 }, validatedStep: 0 };
+    assert.equal(plainProgress(state), 'gpt2: step 100/100, validating');
+    assert.equal(plainProgress({ ...state, validatedStep: 100 }), 'gpt2: step 100/100');
+  });
+
   it('shows the elapsed time of the validation before it', () => {
     const state: JobState = { ...starting, phase: 'Running', report: { ...report, initialValidationSeconds: 40 } };
     assert.equal(plainProgress(state), 'gpt2: step 0/100, validating before training, 40 s');

@@ -68,7 +68,8 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    if (report === undefined || hasEnded(entry)) return;
+    // During a restart, a step may be that of the previous attempt, and would hide the steps that are repeated.
+    if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
     // The log has every validation, and a report would overtake some of them.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
     take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
@@ -93,7 +94,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   try {
     const stop = AbortSignal.any([options.signal, changed.signal]);
     while (!stop.aborted) {
-      await Promise.all(followed.filter((entry) => !hasEnded(entry) && isTraining(entry.state)).map(pollRankZero));
+      await Promise.all(followed.filter((entry) => !hasEnded(entry) && hasWorkers(entry.state)).map(pollRankZero));
       options.output.tick(followed.map(({ state }) => state));
       await sleep(pollMs, undefined, { signal: stop }).catch(() => {});
     }
@@ -134,4 +135,4 @@ function watchJobs(
   return reflector;
 }
 
-const isTraining = ({ phase }: JobState) => phase === 'Running' || phase === 'Starting';
+const hasWorkers = ({ phase }: JobState) => phase === 'Running' || phase === 'Starting' || phase === 'Restarting';

@@ -68,6 +68,7 @@ function fields(state: JobState): string[] {
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   const parts = [`step ${report.step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
+  if (report.step === state.totalSteps && (state.validatedStep ?? Infinity) < report.step) parts.push('validating');
   if (report.initialValidationSeconds) parts.push(`validating before training, ${report.initialValidationSeconds} s`);
   if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
@@ -94,7 +95,7 @@ function startupOf(
   { phase, report }: JobState,
   omitted: Partial<WorkerReport> = {},
 ): { text: string; share: number | undefined } | undefined {
-  if (phase !== 'Starting' || report === undefined) return undefined;
+  if ((phase !== 'Starting' && phase !== 'Restarting') || report === undefined) return undefined;
   const { compilation, download, loading, estimatedPlans, tokenizedRows } = { ...report, ...omitted };
   const activities: [text: string, share?: number][] = [];
   if (compilation && compilation.done < compilation.total) {
@@ -129,7 +130,7 @@ function waitingText(state: JobState): string {
     case 'Running':
       return 'training begins';
     case 'Restarting':
-      return 'waiting to restart';
+      return `restarting, ${state.ready} of ${count(state.workers, 'worker')} ready`;
     case 'Suspended':
       return 'suspended; set spec.suspend to false to resume';
     case 'Succeeded':

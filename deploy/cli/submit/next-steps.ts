@@ -24,7 +24,8 @@ export function nextSteps(
     if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true) return [];
     return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]?.fineTuned);
   });
-  const heading = 'To download the model and its training report:';
+  const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));
+  const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
     ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access)),

@@ -60,11 +60,13 @@ assert.match(
   submitted,
   /training on 2 workers \(attempt 2\)[^]*validation[^]*identical on all 2 ranks[^]*sharding +Full\n +restarts +1;/,
 );
+assert.match(submitted, /training report, with the bucket's credentials:/);
 const answer = await shell(talk);
 assert.ok(answer.endsWith(tutorialBlocks(tutorial, 'text')[0]!), answer);
 
 const status = await waitForSuccess('chat');
 assert.equal(status.attempt, 2);
+assert.partialDeepStrictEqual(status.restarts, { counted: 0, uncounted: 1 });
 assert.equal(status.progress?.sharding, 'Full');
 assert.match(await kubectl('logs', 'chat-w1-a2'), /from step [1-9]/);
 const workloads = await kubectl('get', 'workloads', '--output=jsonpath={.items[*].status.admission.clusterQueue}');
