@@ -16,8 +16,9 @@ export interface RetryPolicy {
   random: () => number;
 }
 
-/** Holds the original Math.random. While `model` runs, the global one is seeded, and a retry must not advance it. */
-export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: Math.random };
+/** Math.random is seeded while a program runs, even when this module is loaded, and a retry must not advance it. */
+const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
+export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
 const maxRetryAfterMs = 30_000;
 
 interface HttpOptions {
