@@ -39,11 +39,12 @@ describe('CompilationTracker', () => {
   });
 
   it('does not count the validation of step 0 as the first step', () => {
-    const { tracker, wait } = open(0);
+    const { tracker, lines, wait } = open(0);
     tracker.update({ done: 1, cached: 0, total: 1 });
     tracker.trainingStarted(true);
     wait(40);
     assert.deepEqual(tracker.status, { initialValidationSeconds: 40 });
+    assert.equal(lines.at(-1), 'validating before training: 40 s');
     tracker.validated();
     wait(3);
     assert.deepEqual(tracker.status, { firstStepSeconds: 3 });

@@ -64,14 +64,13 @@ export class CompilationTracker {
 
   /** Call every {@link progressIntervalMs}: a single executable can take a minute. */
   logProgress(): void {
-    const { firstStepSeconds } = this.status;
+    const { firstStepSeconds = 0, initialValidationSeconds = 0 } = this.status;
     if (this.#latest !== undefined && this.#compilingSinceMs !== undefined) {
       const { done, total } = this.#latest;
       const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
       this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
-    } else if (firstStepSeconds !== undefined && firstStepSeconds > 1) {
-      this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
-    }
+    } else if (initialValidationSeconds > 1) this.#log(`validating before training: ${initialValidationSeconds} s`);
+    else if (firstStepSeconds > 1) this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
   }
 
   get totals(): CompilationTotals {
