@@ -1,7 +1,8 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { openFile } from '../data/shards/files.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
-import { openTokenizer, type PrependScheme, sourceOf } from '../data/text/tokenizer.ts';
+import { openTokenizer, sourceOf } from '../data/text/tokenizer.ts';
+import type { TokenizerConfig } from '../data/text/tokenizer-config.ts';
 import { maxBytesOf, openRepository } from '../hub/repository.ts';
 import { readAtMost } from '../io/http.ts';
 import { readConfined } from '../io/local-files.ts';
@@ -22,9 +23,10 @@ const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
 
 /** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
-export async function pretrainedTokenizer(paths: Paths, { name, settings }: ParsedConfig): Promise<Tokenizer> {
-  const config = { ...readJson(name, paths, 'special_tokens_map.json'), ...readJson(name, paths, configFile) };
-  const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, prependSchemeOf(config));
+export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Promise<Tokenizer> {
+  const { name, settings } = model;
+  const config = readJson(name, paths, configFile);
+  const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const rows = Number(settings['vocab_size']);
   // Gemma 3 1B has no row for its image token. As in transformers, such a token fails only if the data has it.
   let needed = tokenizer.vocabSize;
@@ -33,12 +35,7 @@ export async function pretrainedTokenizer(paths: Paths, { name, settings }: Pars
     const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
     throw modelError(name, `${problem}; call resize_token_embeddings of transformers, and save the model again`);
   }
-  const specialTokens: Record<string, string> = {};
-  for (const [key, value] of Object.entries(config)) {
-    const token = isObject(value) ? value['content'] : value;
-    if (key.endsWith('_token') && typeof token === 'string') specialTokens[key] = token;
-  }
-  const eosToken = specialTokens['eos_token'];
+  const eosToken = tokenizer.specialTokens?.['eos_token'];
   const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
   const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
   const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? settings.eos_token_id].flat();
@@ -46,7 +43,6 @@ export async function pretrainedTokenizer(paths: Paths, { name, settings }: Pars
     ...tokenizer,
     vocabSize: needed,
     stopTokenIds: [...new Set(stops.filter((id) => typeof id === 'number'))],
-    specialTokens,
     ...(typeof eosTokenId === 'number' && { eosTokenId }),
     ...(chatTemplate !== undefined && { chatTemplate }),
   };
@@ -89,18 +85,48 @@ function endOfTurn(tokenizer: Tokenizer, chatTemplate: string | undefined): numb
   }
 }
 
-/** `LlamaTokenizer` takes this from its config, whatever tokenizer.json says. */
-function prependSchemeOf({ tokenizer_class, add_prefix_space, legacy }: Json): PrependScheme | undefined {
-  if (tokenizer_class !== 'LlamaTokenizer' && tokenizer_class !== 'LlamaTokenizerFast') return undefined;
-  if (add_prefix_space === false) return 'never';
-  return legacy === true ? 'always' : 'first';
+function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): TokenizerConfig {
+  const { chat_template: _, fix_mistral_regex, ...own } = readJson(name, paths, configFile);
+  const readLegacy = (file: string) => ('added_tokens_decoder' in own ? {} : readJson(name, paths, file));
+  const modelType = String(json['model_type']);
+  // Files that transformers 5 wrote need no correction.
+  const mayNeedFix =
+    /^(mistral3?|ministral)$/.test(modelType) && !/^[5-9]\./.test(String(json['transformers_version']));
+  return {
+    className: classNameOf(modelType, own['tokenizer_class'] ?? json['tokenizer_class']),
+    settings: { ...own, ...readLegacy('special_tokens_map.json'), ...(mayNeedFix && { fix_mistral_regex }) },
+    legacyTokens: readLegacy('added_tokens.json'),
+  };
+}
+
+/** The class for each model type. It is `forced` if `AutoTokenizer` ignores the one that the model names. */
+const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'forced'][] = [
+  [/^(mistral|ministral|mixtral|granite|phi3|phimoe|olmo[23])/, 'TokenizersBackend', 'forced'],
+  [/^qwen2$/, 'Qwen2Tokenizer', 'forced'],
+  [/^qwen3_5(_moe|_moe_text)?$/, 'Qwen3_5Tokenizer', 'forced'],
+  [/^qwen3_5/, 'Qwen3_5Tokenizer'],
+  [/^qwen[23]/, 'Qwen2Tokenizer'],
+  [/^gemma([23]|$)/, 'GemmaTokenizer'],
+  [/^(gpt2|phi)$/, 'GPT2Tokenizer'],
+  [/^bert$/, 'BertTokenizer'],
+];
+
+function classNameOf(modelType: string, named: unknown): string {
+  const [, registered = 'TokenizersBackend', forced] = registeredClasses.find(([types]) => types.test(modelType)) ?? [];
+  return typeof named === 'string' && !forced ? named.replace(/Fast$/, '') : registered;
 }
 
 function templateOf(paths: Paths, { chat_template: given }: Json): string | undefined {
   if (paths.has(templateFile)) return String(read(paths, templateFile));
-  const named: unknown = Array.isArray(given) && given.find((each) => isObject(each) && each['name'] === 'default');
-  const template = isObject(named) ? named['template'] : given;
-  return typeof template === 'string' ? template : undefined;
+  if (!Array.isArray(given)) return typeof given === 'string' ? given : undefined;
+  const [plain, withTools] = ['default', 'tool_use'].map((name) => {
+    const template: unknown = given.find((each) => isObject(each) && each['name'] === name)?.template;
+    return typeof template === 'string' ? template : undefined;
+  });
+  if (plain === undefined || withTools === undefined) return plain;
+  // transformers chooses between the two for each chat. The line breaks and empty strings keep their white space.
+  const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
+  return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
 }
 
 /**

@@ -55,7 +55,7 @@ export interface CorpusRequest {
 }
 
 /** Increases whenever the same rows and settings may give other tokens or labels. */
-export const encodingVersion = 3;
+export const encodingVersion = 4;
 
 /** Smaller files are tokenized faster than a thread starts. */
 const minCachedBytes = 256 << 10;
@@ -77,7 +77,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   const source = sourceOf(tokenizer);
   const bytes = (await mapFiles(files, sizeOf)).reduce((sum, size) => sum + size, 0);
   if (source === undefined || bytes < minCachedBytes) return await loadIntoMemory(request);
-  const setup = { source: { text: source.text, prependScheme: source.prependScheme }, settings };
+  const setup = { source: { text: source.text, config: source.config }, settings };
   const key = JSON.stringify([version, encodingVersion, setup, columns, await mapFiles(files, versionOf)]);
   const fill = async (folder: string) => {
     const threads = Math.min(maxThreads, host.cores, Math.ceil(bytes / minCachedBytes));

@@ -28,7 +28,7 @@ export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRe
 
 /** The `workerData` of an encoder thread. */
 export interface EncoderSetup {
-  source: Pick<TokenizerSource, 'text' | 'prependScheme'>;
+  source: Pick<TokenizerSource, 'text' | 'config'>;
   settings: EncodeSettings;
 }
 

@@ -5,5 +5,5 @@ import { type EncodeRequest, type EncoderSetup, encodeRows } from './encoder-poo
 import { parseTokenizer } from './tokenizer.ts';
 
 const { source, settings } = workerData as EncoderSetup;
-const encoder = new Encoder(await parseTokenizer('tokenizer.json', source.text, source.prependScheme), settings);
+const encoder = new Encoder(await parseTokenizer('tokenizer.json', source.text, source.config), settings);
 serveCalls((request: EncodeRequest) => encodeRows(encoder, request));

@@ -6,6 +6,7 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { registerInput } from '../opened-inputs.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
+import { configured, namedTokens, type TokenizerConfig, type TokenizerJson } from './tokenizer-config.ts';
 
 /** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
 interface HuggingFaceTokenizer {
@@ -66,14 +67,11 @@ export async function loadTokenizer(location: string | URL, options: FileOptions
   return await openTokenizer(location, options, undefined);
 }
 
-/** Where SentencePiece prepends a space: to the text, also after each special token, or nowhere. */
-export type PrependScheme = 'first' | 'always' | 'never';
-
 /** What another thread needs to create the same tokenizer. */
 export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
-  prependScheme: PrependScheme | undefined;
+  config: TokenizerConfig | undefined;
   /** The text of the tokens that only that exact text produces, by id. */
   specials: ReadonlyMap<number, string>;
   /** Matches before each special token that leaves the text before it alone. A text can be tokenized in such pieces. */
@@ -91,22 +89,17 @@ const invalid = (name: string, cause: unknown) =>
     ? cause
     : new ProgramError('badBatch', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
 
-/** @param prependScheme replaces that of a SentencePiece tokenizer */
+/** @param config that of a pretrained model, whose tokenizer then has `specialTokens` */
 export async function openTokenizer(
   location: string | URL,
   options: FileOptions,
-  prependScheme: PrependScheme | undefined,
+  config: TokenizerConfig | undefined,
 ): Promise<Tokenizer> {
   const file = openFile(location, options);
   const text = await sharedAcrossThreads(JSON.stringify(['tokenizer', location]), () =>
     readAtMost(file.stream(), maxTokenizerBytes).then(String, (cause) => Promise.reject(invalid(file.name, cause))),
   );
-  return await parseTokenizer(file.name, text, prependScheme);
-}
-
-interface TokenizerJson {
-  model: { byte_fallback?: boolean; unk_token?: string; unk_id?: number };
-  added_tokens: { id: number; content: string; special?: boolean; normalized?: boolean; lstrip?: boolean }[];
+  return await parseTokenizer(file.name, text, config);
 }
 
 const [maxCachedWords, maxCachedWordLength] = [50_000, 256];
@@ -134,43 +127,60 @@ function cacheWords({ pre_tokenizer: root, model }: HuggingFaceTokenizer): void 
   }
 }
 
+const wordCharacter = '[\\p{L}\\p{M}\\p{Nd}\\p{Pc}]';
+const anyOf = (texts: readonly string[]) =>
+  texts.map((text) => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')).join('|');
+
 export async function parseTokenizer(
   name: string,
   text: string,
-  prependScheme: PrependScheme | undefined,
+  config: TokenizerConfig | undefined,
 ): Promise<Tokenizer> {
   const library = await import('@huggingface/tokenizers');
   let tokenizer: HuggingFaceTokenizer;
   let vocabulary: Map<string, number>;
   const specials = new Map<number, string>();
   const markers: string[] = [];
+  let specialTokens: Record<string, string> | undefined;
+  let embeddedWord: RegExp | undefined;
   try {
-    const json = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
-    checkSizes(json);
-    const { byte_fallback, unk_token, unk_id } = json.model;
-    const metaspace = { type: 'Metaspace', replacement: '▁', prepend_scheme: prependScheme };
-    const replaced = prependScheme !== undefined && byte_fallback && { normalizer: null, pre_tokenizer: metaspace };
-    const created: object = new library.Tokenizer({ ...json, ...replaced }, { clean_up_tokenization_spaces: false });
+    const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
+    checkSizes(given);
+    const json = config === undefined ? given : configured(given, config);
+    const created: object = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
     tokenizer = created as HuggingFaceTokenizer;
     cacheWords(tokenizer);
     vocabulary = tokenizer.get_vocab(true);
-    for (const { id, content, special, normalized, lstrip } of json.added_tokens) {
+    const { unk_token, unk_id } = json.model;
+    for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
       if (special && !normalized && content !== unk_token && id !== unk_id) specials.set(id, content);
-      if (specials.has(id) && !lstrip && /^(<[^<>]+>|\[[^[\]]+\])$/.test(content)) markers.push(content);
+      const isDelimited = /^(<[^<>]+>|\[[^[\]]+\])$/.test(content);
+      if (specials.has(id) && isDelimited && !lstrip && !single_word) markers.push(content);
     }
+    const words = anyOf(json.added_tokens.flatMap(({ content, single_word }) => (single_word ? content : [])));
+    if (words !== '') embeddedWord = new RegExp(`${wordCharacter}(${words})|(${words})${wordCharacter}`, 'u');
+    if (config !== undefined)
+      specialTokens = Object.fromEntries(
+        Array.from(namedTokens(given, config), ([key, { content }]) => [key, content]),
+      );
   } catch (cause) {
     throw invalid(name, cause);
   }
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
-  // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
-  const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) =>
-    tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
-  const escaped = markers.map((marker) => marker.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&'));
-  const boundary = new RegExp(`(?=${escaped.join('|') || '$'})`);
-  sources.set(encode, { text, prependScheme, specials, boundary });
+  const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) => {
+    // The library ignores `single_word`, with which Python's tokenizers does not recognize a token within a word.
+    const [embedded] = embeddedWord?.exec(input) ?? [];
+    if (embedded !== undefined)
+      throw new Error(`the token in ${textOf(embedded)} is part of a word; turn off its single_word in the tokenizer`);
+    // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
+    return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
+  };
+  const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
+  sources.set(encode, { text, config, specials, boundary });
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),
+    ...(specialTokens && { specialTokens }),
     encode,
     decode: ([...ids]) => (ids.length === 0 ? '' : tokenizer.decode(ids)),
     tokenToId: (token) => {

@@ -1,0 +1,209 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+
+/*
+ * transformers 5 does not use tokenizer.json as it is. Most of its tokenizer classes take only the vocabulary and the
+ * post-processor from that file, and build the other steps themselves. All add the tokens of tokenizer_config.json.
+ */
+
+type Json = Readonly<Record<string, unknown>>;
+
+export interface AddedToken {
+  content: string;
+  special?: boolean;
+  normalized?: boolean;
+  lstrip?: boolean;
+  rstrip?: boolean;
+  single_word?: boolean;
+}
+
+export interface TokenizerJson {
+  model: {
+    type?: string;
+    vocab: Record<string, number> | [token: string, score: number][];
+    byte_fallback?: boolean;
+    unk_token?: string | null;
+    unk_id?: number;
+  };
+  added_tokens: (AddedToken & { id: number })[];
+  normalizer?: Json | null;
+  pre_tokenizer?: Json | null;
+  post_processor?: Json | null;
+  decoder?: Json | null;
+}
+
+/** A model's settings for its tokenizer.json. */
+export interface TokenizerConfig {
+  /** The class that `AutoTokenizer` chooses, without the suffix `Fast`. */
+  className: string;
+  /** Those of tokenizer_config.json. */
+  settings: Json;
+  /** Those of added_tokens.json, which transformers reads only without `added_tokens_decoder`. */
+  legacyTokens: Json;
+}
+
+interface TokenizerClass {
+  /** Whether the class can use the vocabulary of a file. Otherwise the file's own steps remain. */
+  suits: (json: TokenizerJson) => boolean;
+  /** The defaults of the special tokens. */
+  tokens: Readonly<Record<string, string>>;
+  steps: (settings: Json) => Omit<TokenizerJson, 'model' | 'added_tokens'>;
+}
+
+const sequence = (...pretokenizers: unknown[]) => ({ type: 'Sequence', pretokenizers });
+const split = (Regex: string) => ({ type: 'Split', pattern: { Regex }, behavior: 'Isolated', invert: false });
+const replace = (from: string, content: string) => ({ type: 'Replace', pattern: { String: from }, content });
+const byteLevel = ({ add_prefix_space }: Json, use_regex: boolean) => ({
+  type: 'ByteLevel',
+  add_prefix_space: add_prefix_space === true,
+  use_regex,
+});
+const isByteLevel = ({ decoder }: TokenizerJson) => decoder?.['type'] === 'ByteLevel';
+const hasByteFallback = ({ model }: TokenizerJson) => model.byte_fallback === true;
+const pieceDecoders = [replace('▁', ' '), { type: 'ByteFallback' }, { type: 'Fuse' }];
+const endOfText = '<|endoftext|>';
+
+/** @param letters the Unicode classes of which words consist */
+function qwen(letters: string): TokenizerClass {
+  const words = String.raw`(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?[${letters}]+`;
+  const pattern = String.raw`${words}|\p{N}| ?[^\s${letters}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+`;
+  return {
+    suits: isByteLevel,
+    tokens: { eos_token: endOfText, unk_token: endOfText, pad_token: endOfText },
+    steps: (settings) => ({
+      normalizer: { type: 'NFC' },
+      pre_tokenizer: sequence(split(pattern), byteLevel(settings, false)),
+    }),
+  };
+}
+
+const classes = new Map<string, TokenizerClass>(
+  Object.entries({
+    Qwen2Tokenizer: qwen('\\p{L}'),
+    Qwen3_5Tokenizer: qwen('\\p{L}\\p{M}'),
+    GPT2Tokenizer: {
+      suits: isByteLevel,
+      tokens: { bos_token: endOfText, eos_token: endOfText, unk_token: endOfText },
+      steps: (settings) => ({ normalizer: null, pre_tokenizer: byteLevel(settings, true) }),
+    },
+    LlamaTokenizer: {
+      suits: hasByteFallback,
+      tokens: { bos_token: '<s>', eos_token: '</s>', unk_token: '<unk>' },
+      steps: ({ add_prefix_space, legacy }) => {
+        const hasPrefix = add_prefix_space !== false;
+        const scheme = legacy === true ? 'always' : 'first';
+        const strip = hasPrefix ? [{ type: 'Strip', content: ' ', start: 1, stop: 0 }] : [];
+        return {
+          normalizer: null,
+          pre_tokenizer: { type: 'Metaspace', replacement: '▁', prepend_scheme: hasPrefix ? scheme : 'never' },
+          decoder: { type: 'Sequence', decoders: [...pieceDecoders, ...strip] },
+        };
+      },
+    },
+    GemmaTokenizer: {
+      suits: hasByteFallback,
+      tokens: { bos_token: '<bos>', eos_token: '<eos>', unk_token: '<unk>', pad_token: '<pad>', mask_token: '<mask>' },
+      steps: () => ({
+        normalizer: replace(' ', '▁'),
+        pre_tokenizer: null,
+        decoder: { type: 'Sequence', decoders: pieceDecoders },
+      }),
+    },
+    BertTokenizer: {
+      suits: ({ decoder }) => decoder?.['type'] === 'WordPiece',
+      tokens: { unk_token: '[UNK]', sep_token: '[SEP]', pad_token: '[PAD]', cls_token: '[CLS]', mask_token: '[MASK]' },
+      steps: ({ do_lower_case = true, tokenize_chinese_chars = true, strip_accents = null, ...settings }) => ({
+        normalizer: {
+          type: 'BertNormalizer',
+          clean_text: true,
+          handle_chinese_chars: tokenize_chinese_chars,
+          strip_accents: strip_accents ?? do_lower_case,
+          lowercase: do_lower_case,
+        },
+        pre_tokenizer: { type: 'BertPreTokenizer' },
+        post_processor: {
+          type: 'BertProcessing',
+          cls: [tokenOf(settings['cls_token'])?.content],
+          sep: [tokenOf(settings['sep_token'])?.content],
+        },
+      }),
+    },
+  } satisfies Record<string, TokenizerClass>),
+);
+
+const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
+  classes.get(className)?.suits(json) ? classes.get(className) : undefined;
+
+/** The order in which transformers gives ids to those that the vocabulary lacks. */
+const standardTokens = ['bos', 'eos', 'unk', 'sep', 'pad', 'cls', 'mask'].map((name) => `${name}_token`);
+
+/** A special token is a text, or an object with its options. */
+function tokenOf(value: unknown): AddedToken | undefined {
+  if (typeof value === 'string') return { content: value, special: true };
+  if (isObject(value) && typeof value['content'] === 'string') return { special: true, ...value } as AddedToken;
+  return undefined;
+}
+
+/** The special tokens that have a name, such as `eos_token`. */
+export function namedTokens(json: TokenizerJson, config: TokenizerConfig): Map<string, AddedToken> {
+  const { extra_special_tokens: extra } = config.settings;
+  const settings: Json = { ...classOf(json, config)?.tokens, ...config.settings, ...(isObject(extra) && extra) };
+  const names = Object.keys(settings).filter((key) => key.endsWith('_token') || (isObject(extra) && key in extra));
+  const named = new Map<string, AddedToken>();
+  for (const name of [...standardTokens, ...names]) {
+    const token = tokenOf(settings[name]);
+    if (token !== undefined) named.set(name, token);
+  }
+  return named;
+}
+
+/** The tokenizer.json that is equivalent to what `AutoTokenizer.from_pretrained` builds. */
+export function configured(json: TokenizerJson, config: TokenizerConfig): TokenizerJson {
+  if (config.settings['split_special_tokens'] === true)
+    throw new Error('split_special_tokens is not supported; remove it from tokenizer_config.json');
+  const own = classOf(json, config);
+  const steps = own && { ...own.steps({ ...own.tokens, ...config.settings }), model: withoutShortcut(json.model) };
+  const result = { ...json, ...steps, added_tokens: addedTokens(json, config) };
+  return config.settings['fix_mistral_regex'] === true ? withTekkenPattern(result) : result;
+}
+
+/** With `ignore_merges`, a word that is in the vocabulary is one token even if no merges lead to it. */
+const withoutShortcut = (model: TokenizerJson['model']) => ({ ...model, ignore_merges: false });
+
+function withTekkenPattern(json: TokenizerJson): TokenizerJson {
+  const upper = String.raw`[\p{Lu}\p{Lt}\p{Lm}\p{Lo}\p{M}]`;
+  const lower = String.raw`[\p{Ll}\p{Lm}\p{Lo}\p{M}]`;
+  const words = String.raw`[^\r\n\p{L}\p{N}]?${upper}*${lower}+|[^\r\n\p{L}\p{N}]?${upper}+${lower}*`;
+  const pattern = String.raw`${words}|\p{N}| ?[^\s\p{L}\p{N}]+[\r\n/]*|\s*[\r\n]+|\s+(?!\S)|\s+`;
+  const steps = json.pre_tokenizer?.['pretokenizers'];
+  const rest = Array.isArray(steps) ? steps.slice(1) : [json.pre_tokenizer];
+  return { ...json, pre_tokenizer: sequence(split(pattern), ...rest) };
+}
+
+/** As in `add_tokens` of tokenizers, a new token gets the next free id, whichever id its file gives it. */
+function addedTokens(json: TokenizerJson, config: TokenizerConfig): TokenizerJson['added_tokens'] {
+  const { settings, legacyTokens } = config;
+  const listed = [settings['extra_special_tokens'], settings['additional_special_tokens']].find(
+    (list): list is unknown[] => Array.isArray(list) && list.length > 0,
+  );
+  const specials = [...namedTokens(json, config).values(), ...(listed ?? []).flatMap((each) => tokenOf(each) ?? [])];
+  const isSpecial = (content: string) => specials.some((token) => token.content === content);
+  const legacy = Object.entries(legacyTokens).map(([content, id]) => [id, { content, special: isSpecial(content) }]);
+  const inFile = json.added_tokens.map((token) => [token.id, token]);
+  const byId = settings['added_tokens_decoder'] ?? Object.fromEntries([...legacy, ...inFile]);
+
+  const { vocab } = json.model;
+  const ids = Array.isArray(vocab) ? Object.fromEntries(vocab.map(([token], id) => [token, id])) : vocab;
+  let nextId = Object.keys(ids).length;
+  const added = new Map<string, AddedToken & { id: number }>();
+  const add = (token: AddedToken) => {
+    const { content } = token;
+    if (typeof content !== 'string') throw new Error('an entry of added_tokens_decoder has no content');
+    const known = Object.hasOwn(ids, content) ? ids[content] : added.get(content)?.id;
+    if (content !== '') added.set(content, { ...token, id: known ?? nextId++ });
+  };
+  if (classOf(json, config) === undefined) json.added_tokens.forEach(add);
+  // An object lists integer keys in ascending order.
+  Object.values(byId as Record<string, AddedToken>).forEach(add);
+  for (const token of specials) if (!added.has(token.content)) add(token);
+  return [...added.values()];
+}
