@@ -24,7 +24,11 @@ export const schedulingWhileSuspended: CelRule = {
 
 /** `status.scheduling` of a TrainingJob. */
 export const schedulingStatus = z
-  .object({ waitingFor: z.enum(['Nodes', 'Quota']).optional(), yields: z.int32().optional() })
+  .object({
+    waitingFor: z.enum(['Nodes', 'Quota']).optional(),
+    yields: z.int32().optional(),
+    returnedAdmissions: z.int32().optional(),
+  })
   .describe(
-    'waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran.',
+    'waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran. returnedAdmissions: how often it could not start within an admission of Kueue since it last ran.',
   );

@@ -285,6 +285,9 @@ export const progress = z.object({
   time,
 });
 
+/** `status.observedGeneration` of a new job. Without it, kstatus would take a job that has no status for healthy. */
+export const unobserved = -1;
+
 export const trainingJobStatus = z.object({
   observedGeneration: z.int().optional(),
   phase: z.enum(phases).optional(),

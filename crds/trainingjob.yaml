@@ -984,7 +984,7 @@ spec:
                       format: date-time
                 scheduling:
                   type: object
-                  description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran."
+                  description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran. returnedAdmissions: how often it could not start within an admission of Kueue since it last ran."
                   properties:
                     waitingFor:
                       type: string
@@ -992,6 +992,11 @@ spec:
                         - Nodes
                         - Quota
                     yields:
+                      type: integer
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                    returnedAdmissions:
                       type: integer
                       minimum: -2147483648
                       maximum: 2147483647
@@ -1335,6 +1340,8 @@ spec:
                   type: string
                   format: date-time
               description: Observed state of the job. Written by the operator.
+              default:
+                observedGeneration: -1
           x-kubernetes-validations:
             - rule: size(self.metadata.name) <= 45
               message: metadata.name must be no longer than 45 characters, since pod names are derived from it

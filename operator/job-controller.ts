@@ -201,8 +201,12 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
     // The first list reports every node.
     if (!nodes.synced) return;
-    if (lossOf(nodes.store, change?.object.metadata.name) === undefined) wakeHolders(jobs, { add: requeue });
-    else onChange();
+    const isLost = lossOf(nodes.store, change?.object.metadata.name) !== undefined;
+    const isReadinessNew =
+      change?.kind === 'update' &&
+      !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);
+    if (isLost || isReadinessNew) onChange();
+    else wakeHolders(jobs, { add: requeue });
   });
   return { apis, gangs, kueue, nodes };
 }
@@ -210,7 +214,9 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
 /** Keeps only what decides whether a node is up and a pod fits. Its list of images alone can take tens of kilobytes. */
 function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
   const ready = status?.conditions?.find(({ type }) => type === 'Ready');
-  const conditions = ready && [{ type: ready.type, status: ready.status, message: ready.message }];
+  const conditions = ready && [
+    { type: 'Ready', status: ready.status, message: ready.message, lastTransitionTime: ready.lastTransitionTime },
+  ];
   const facts = { allocatable: status?.allocatable, conditions };
   return { metadata: { name, uid, resourceVersion, labels }, spec, status: facts };
 }

@@ -1,4 +1,4 @@
-import { resource, rootRules, trainingJobSpec, trainingJobStatus } from '../trainingjob.ts';
+import { resource, rootRules, trainingJobSpec, trainingJobStatus, unobserved } from '../trainingjob.ts';
 import type { CustomResourceDefinition, PrinterColumn } from './apiextensions.ts';
 import { toStructural } from './structural.ts';
 
@@ -85,6 +85,7 @@ export function trainingJobCrd(): CustomResourceDefinition {
                 status: {
                   ...toStructural(trainingJobStatus),
                   description: 'Observed state of the job. Written by the operator.',
+                  default: { observedGeneration: unobserved },
                 },
               },
               'x-kubernetes-validations': [...rootRules],

@@ -65,7 +65,9 @@ export interface Node extends KubeObject {
   spec?: Pick<Plain<V1NodeSpec>, 'taints' | 'unschedulable'> | undefined;
   status?: {
     allocatable?: Record<string, string> | undefined;
-    conditions?: { type: string; status: string; message?: string | undefined }[] | undefined;
+    conditions?:
+      | { type: string; status: string; message?: string | undefined; lastTransitionTime?: string | undefined }[]
+      | undefined;
   };
 }
 

@@ -103,14 +103,13 @@ export function isOnHold(workload: Workload): boolean {
   return workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
 }
 
-/** The nodes to which Kueue pins the pods. Undefined without a topology that goes down to single nodes. */
-export function assignedNodes({ status }: Workload): Set<string> | undefined {
+/** The hostname labels to which Kueue pins the pods. Undefined without a topology that goes down to single nodes. */
+export function assignedHostnames({ status }: Workload): string[] | undefined {
   const { levels, slices = [] } = status?.admission?.podSetAssignments[0]?.topologyAssignment ?? {};
   if (levels?.at(-1) !== hostnameLabel) return undefined;
-  const names = slices.flatMap(({ valuesPerLevel }) => {
+  return slices.flatMap(({ valuesPerLevel }) => {
     const { universal, individual } = valuesPerLevel.at(-1) ?? {};
     const { prefix = '', roots = [], suffix = '' } = individual ?? {};
     return universal ?? roots.map((root) => prefix + root + suffix);
   });
-  return new Set(names);
 }

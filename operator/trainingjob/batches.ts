@@ -3,8 +3,8 @@ import type { Action } from './decision.ts';
 /** Bounds the requests of one job that wait in the rate limiter, and so the delay for other jobs and for a suspend. */
 const maxBatchSize = 16;
 /**
- * A large job yields its reconcile worker after this many actions. The watch events of its pods put it at the back of
- * the work queue, and the next plan contains the remaining actions.
+ * A large job yields its reconcile worker after this many actions of a kind. The watch events of its pods put it at the
+ * back of the work queue, and the next plan contains the remaining actions.
  */
 export const maxActionsPerReconcile = 128;
 
@@ -17,7 +17,11 @@ export function slowStartBatches(actions: readonly Action[]): Action[][] {
   const batches: Action[][] = [];
   let batch: Action[] = [];
   let size = 1;
-  for (const action of actions.slice(0, maxActionsPerReconcile)) {
+  const counts = new Map<Action['kind'], number>();
+  for (const action of actions) {
+    const count = (counts.get(action.kind) ?? 0) + 1;
+    counts.set(action.kind, count);
+    if (count > maxActionsPerReconcile) continue;
     const continues = action.kind === batch[0]?.kind && action.kind.endsWith('Pod');
     if (!continues || batch.length === size) {
       size = continues ? Math.min(2 * size, maxBatchSize) : 1;

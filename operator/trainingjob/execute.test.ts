@@ -45,6 +45,11 @@ describe('execute', () => {
     assert.deepEqual(await run(creations(20), { quota: 4 }), { sizes: [1, 2, 4], error: 'request 5' });
   });
 
+  it('continues with the other writes after a refused pod', async () => {
+    const deletion: Action = { kind: 'deletePod', name: 'p', uid: 'u' };
+    assert.deepEqual(await run([...creations(200), deletion], { quota: 0 }), { sizes: [1, 1], error: 'request 1' });
+  });
+
   it('skips actions that became obsolete during an earlier batch', async () => {
     assert.deepEqual(await run(creations(20), { skipAfter: 2 }), { sizes: [1, 2], error: undefined });
   });

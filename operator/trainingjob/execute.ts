@@ -13,9 +13,10 @@ export const jobResource: Resource = { group: resource.group, version: resource.
 export type Api = Pick<KubeClient, 'get' | 'create' | 'mergePatch' | 'patchStatus' | 'delete'>;
 
 /**
- * Executes actions in {@link slowStartBatches} and stops after the first batch with a failure. The error is returned
- * instead of thrown, because the status must still be written. Creating an existing object or deleting a missing one is
- * not a failure. `shouldSkip` is evaluated right before each batch.
+ * Executes actions in {@link slowStartBatches} and stops after the first batch with a failure. A refused pod stops only
+ * the creation of pods, since no other write depends on it. The first error is returned instead of thrown, because the
+ * status must still be written. Creating an existing object or deleting a missing one is not a failure. `shouldSkip` is
+ * evaluated right before each batch.
  */
 export async function execute(
   actions: readonly Action[],
@@ -24,16 +25,20 @@ export async function execute(
   signal: AbortSignal,
   shouldSkip: (action: Action) => boolean = () => false,
 ): Promise<ApiError | undefined> {
+  let refusal: ApiError | undefined;
   for (const batch of slowStartBatches(actions)) {
+    const createsPods = batch[0]?.kind === 'createPod';
+    if (createsPods && refusal !== undefined) continue;
     if (signal.aborted) return new ApiError(0, 'Stopping', 'the operator is stopping');
     const requests = batch.filter((action) => !shouldSkip(action)).map((action) => perform(action, namespace, api));
     // No request may outlive the reconcile, or it would race with the next one.
     const failure = (await Promise.allSettled(requests)).find((result) => result.status === 'rejected');
     if (failure === undefined) continue;
-    if (failure.reason instanceof ApiError) return failure.reason;
-    throw failure.reason;
+    if (!(failure.reason instanceof ApiError)) throw failure.reason;
+    if (!createsPods) return refusal ?? failure.reason;
+    refusal = failure.reason;
   }
-  return undefined;
+  return refusal;
 }
 
 async function perform(action: Action, namespace: string, api: Api): Promise<void> {

@@ -113,15 +113,15 @@ export function observe(
   const identity = { name, namespace, uid, generation };
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
   const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
+  const written = trainingJobStatus.safeParse(stored.status ?? {});
   // Sort by name so that plans are deterministic.
   const pods = caches.pods
     .indexed(key)
     .filter(isOwned)
-    .map((pod) => withNodeLoss(pod, nodes))
+    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
-  const written = trainingJobStatus.safeParse(stored.status ?? {});
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
   const checked = validateTrainingJob(manifest);
   const own = report?.job.uid === uid ? report : undefined;

@@ -1,4 +1,4 @@
-import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
@@ -40,7 +40,8 @@ function planSpec(observed: Observed, settings: PlanSettings): Plan {
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
-  if (settings.jobDefaults !== undefined && status.defaults === undefined && status.observedGeneration === undefined)
+  const isNew = (status.observedGeneration ?? unobserved) === unobserved;
+  if (settings.jobDefaults !== undefined && status.defaults === undefined && isNew)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejecting(observed.problems);
   const isStopped = isFinished(status) || job.spec.suspend;

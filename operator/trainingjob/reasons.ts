@@ -35,6 +35,7 @@ export const conditionReasons = [
   'GangSchedulerUnavailable',
   'Yielded',
   'PartiallyScheduled',
+  'PodsRefused',
   'Unschedulable',
   'AvoidedNodesNeeded',
   // Worker failures
@@ -60,6 +61,7 @@ export const conditionReasons = [
   'NetworkFailed',
   'PeerLost',
   'Unresponsive',
+  'NodeUnreachable',
   'RecoveryFailed',
   'DataUnavailable',
   'DataFailed',

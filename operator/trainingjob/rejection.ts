@@ -1,12 +1,12 @@
 import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { withAdvice } from './advice.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
 import { type Plan, waking } from './decision.ts';
+import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import { firstRankOf } from './restart.ts';
-import { endAttempt } from './status/end-attempt.ts';
+import { endAttempt, releaseNodes } from './status/end-attempt.ts';
 import { completeStatus } from './status/status.ts';
 
 /**
@@ -19,9 +19,9 @@ const outageRetryMs = 10_000;
 
 /**
  * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota, or
- * meets a server error such as an unreachable admission webhook, waits indefinitely. If its pods are rejected for
- * another reason and the cause persists, it fails `limits.startupSeconds` after the attempt started. A rejected
- * deletion never fails a job.
+ * meets a server error such as an unreachable admission webhook, keeps trying, but gives back its pods and its
+ * admission `limits.startupSeconds` after the attempt started. If its pods are rejected for another reason, it fails at
+ * that time. A rejected deletion never fails a job.
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
@@ -30,7 +30,7 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   if (rejection.retryable && !isOutage) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job.spec.workers)].join('; ');
-  const isQuota = rejection.code === 403 && rejection.message.includes('exceeded quota');
+  const isQuota = rejection.code === 403 && isQuotaExceeded(rejection.message);
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';
   const waits: Plan = {
     ...plan,
@@ -38,12 +38,18 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     events: [...plan.events, warning(reason, message)],
   };
   const pods = plan.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
-  if (isQuota) return waking(waits, quotaRetryMs);
-  if (isOutage || pods.length === 0 || status.attemptStartTime === undefined) return waits;
-  const limitMs = job.spec.limits.startupSeconds * 1000;
-  const leftMs = observed.timeLeft('refusal', limitMs, Date.parse(status.attemptStartTime));
-  if (leftMs > 0) return waking(waits, leftMs);
-  const pod = pods.find(({ metadata }) => rejection.message.includes(`"${metadata.name}"`)) ?? pods[0];
+  const retrying = isQuota ? waking(waits, quotaRetryMs) : waits;
+  const isTemporary = isQuota || isOutage;
+  const holdsResources = observed.pods.length > 0 || isTrue(status, 'Admitted');
+  if (pods.length === 0 || status.attemptStartTime === undefined || (isTemporary && !holdsResources)) return retrying;
+  const { startupSeconds } = job.spec.limits;
+  const leftMs = observed.timeLeft('refusal', startupSeconds * 1000, Date.parse(status.attemptStartTime));
+  if (leftMs > 0) return waking(retrying, leftMs);
+  if (isTemporary) {
+    const late = `attempt ${status.attempt}: after ${startupSeconds} s (limits.startupSeconds) pods are still refused`;
+    return releaseNodes(observed, job, `${late} (${message})`, 'PodsRefused');
+  }
+  const pod = pods.find((each) => namesPod(rejection.message, each)) ?? pods[0];
   return endAttempt(observed, job, {
     class: 'podRejected',
     rank: pod === undefined ? 0 : firstRankOf(pod),

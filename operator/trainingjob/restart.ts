@@ -9,7 +9,7 @@ import {
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
 import { type Container, type ContainerStatus, hostnameLabel, type Pod, type Terminated } from '../kube/core.ts';
-import { withAdvice } from './advice.ts';
+import { exceedsArgumentLimit, isRejectedByNode, parseSchedulingFailure, withAdvice } from './kubernetes-messages.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
 export type CauseClass =
@@ -130,11 +130,6 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   return { kind: 'waiting', problem: waitingProblem(pod, stuck) };
 }
 
-/** How container runtimes report arguments and environment variables that exceed the kernel's limit. */
-const tooLarge = /argument list too long|E2BIG/;
-/** Exit code that kubelets report for a container that could not be started. */
-const startFailed = 128;
-
 /** Leaves room for the pod, container and reason in an event, so that the last log line is not truncated. */
 const excerptLength = 700;
 
@@ -157,7 +152,7 @@ function initFailureOf({ spec, status }: Pod) {
 function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termination {
   const reported = parseMessage(terminated.message);
   const finishedMs = Date.parse(terminated.finishedAt ?? '');
-  const isTooLarge = terminated.exitCode === startFailed && tooLarge.test(terminated.message ?? '');
+  const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
   // Log lines do not explain a signal. A single line may be the node's explanation.
@@ -227,8 +222,7 @@ function withPodCause(pod: Pod, termination: Termination): Termination {
     return { ...termination, class: 'deadlineExceeded', reason: 'DeadlineExceeded', message };
   }
   const disruption = disruptionOf(pod);
-  const isRejected = /^(OutOf|NodeShutdown)/.test(pod.status?.reason ?? '');
-  if (disruption === undefined && !isRejected) {
+  if (disruption === undefined && !isRejectedByNode(pod)) {
     const { reason, message } = pod.status ?? {};
     const explained = reason
       ? { ...termination, reason, message: withAdvice(message || termination.message) }
@@ -286,11 +280,11 @@ export function stuckContainer({ spec, status }: Pod): { image: string; reason: 
 function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): string | undefined {
   const unscheduled = pod.status?.conditions?.find((c) => c.type === 'PodScheduled' && c.status === 'False');
   if (unscheduled?.reason === 'Unschedulable') {
-    const verdict = unscheduled.message ?? 'no node fits';
+    const { message, blamesHostPorts, blamesVolume } = parseSchedulingFailure(unscheduled.message ?? 'no node fits');
     const node = pod.spec.nodeSelector?.[hostnameLabel];
-    const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${verdict}`;
-    // The verdict on a pinned pod also covers the other nodes, so advice on their GPUs, taints or labels would mislead.
-    return node && !/free ports|persistent ?volume/i.test(verdict) ? problem : withAdvice(problem);
+    const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${message}`;
+    // The message on a pinned pod also covers the other nodes, so advice on their GPUs, taints or labels would mislead.
+    return node && !blamesHostPorts && !blamesVolume ? problem : withAdvice(problem, pod);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
     return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);

@@ -1,3 +1,4 @@
+import { unobserved } from '@hayate/crds/trainingjob.ts';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
@@ -18,7 +19,8 @@ const specFields: Readonly<Record<string, string>> = {
  * @param worker a pod of the current attempt
  */
 export function specChangeEvents({ status, identity }: Observed, job: Job, worker?: Pod): EventContent[] {
-  if ((status.observedGeneration ?? job.generation) >= job.generation) return [];
+  const { observedGeneration = unobserved } = status;
+  if (observedGeneration === unobserved || observedGeneration >= job.generation) return [];
   if (isFinished(status)) {
     const stays = 'the job has finished, so only changes to spec.cleanup have an effect';
     const advice = `to continue training, apply the job under another name with checkpoint.resumeFrom: ${identity.name}`;

@@ -21,7 +21,7 @@ const pure = [
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|yielding))\.ts$/,
-  /^operator\/trainingjob\/(plan|batches|decision|conditions|advice|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
+  /^operator\/trainingjob\/(plan|batches|decision|conditions|kubernetes-messages|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|failure|phases)\//,

@@ -216,15 +216,15 @@ export function describeKubernetesApi(name: string, base: () => string): void {
     it('increments the generation only on spec changes, and separates spec and status writes', async () => {
       const { body: created } = await call('POST', jobs, { ...job('halves'), status: { phase: 'Failed' } });
       assert.equal(created.metadata.generation, 1);
-      assert.equal(created.status, undefined, 'a status is not created');
+      assert.deepEqual(created.status, { observedGeneration: -1 }, 'a status is defaulted, and not created');
       const status = await merge(`${jobs}/halves/status`, { spec: { suspend: false }, status: { phase: 'Pending' } });
-      assert.deepEqual(status.body.status, { phase: 'Pending' });
+      assert.deepEqual(status.body.status, { observedGeneration: -1, phase: 'Pending' });
       assert.equal(status.body.spec?.['suspend'], true);
       assert.equal(status.body.metadata.generation, 1);
       const labelled = await merge(`${jobs}/halves`, { metadata: { labels: { a: 'b' } } });
       assert.equal(labelled.body.metadata.generation, 1);
       const spec = await merge(`${jobs}/halves`, { spec: { suspend: false }, status: { phase: 'Running' } });
-      assert.deepEqual(spec.body.status, { phase: 'Pending' });
+      assert.deepEqual(spec.body.status, { observedGeneration: -1, phase: 'Pending' });
       assert.equal(spec.body.metadata.generation, 2);
     });
 

@@ -979,7 +979,7 @@ versions:
                     format: date-time
               scheduling:
                 type: object
-                description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran."
+                description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran. returnedAdmissions: how often it could not start within an admission of Kueue since it last ran."
                 properties:
                   waitingFor:
                     type: string
@@ -987,6 +987,11 @@ versions:
                       - Nodes
                       - Quota
                   yields:
+                    type: integer
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  returnedAdmissions:
                     type: integer
                     minimum: -2147483648
                     maximum: 2147483647
@@ -1330,6 +1335,8 @@ versions:
                 type: string
                 format: date-time
             description: Observed state of the job. Written by the operator.
+            default:
+              observedGeneration: -1
         x-kubernetes-validations:
           - rule: size(self.metadata.name) <= 45
             message: metadata.name must be no longer than 45 characters, since pod names are derived from it

@@ -3,6 +3,7 @@ import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
+import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { CauseClass, Termination } from '../restart.ts';
 
 type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
@@ -54,12 +55,10 @@ export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pod
 /** True if the attempt excludes nodes and a pod fits on none of the others. */
 export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): boolean {
   if (avoided?.required !== true) return false;
-  const conditions = pods.flatMap(({ status }) => status?.conditions ?? []);
   // A nominated pod is unschedulable only until its preemption victims have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  const verdicts = conditions.filter(({ type, reason }) => type === 'PodScheduled' && reason === 'Unschedulable');
   // A gang scheduler also rejects pods that fit, for example while Kueue is still ungating the rest of their group.
-  return verdicts.some(({ message = '' }) => !/pod ?group|gang/i.test(message) || message.includes('affinity'));
+  return pods.some((pod) => schedulingFailureOf(pod)?.blamesGang === false);
 }
 
 /**
@@ -67,8 +66,7 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
  * full cluster that node is the only free one, and would use up all restarts.
  */
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
-  const conditions = pods.flatMap((pod) => pod.status?.conditions ?? []);
-  const isBusy = conditions.some(({ message = '' }) => /Insufficient|cannot allocate all claims/.test(message));
+  const isBusy = pods.some((pod) => schedulingFailureOf(pod)?.isContended);
   const [recurred] = recurredFaults(status, nowMs);
   return isBusy && recurred ? Date.parse(recurred.time) + avoidForMs - nowMs : 0;
 }

@@ -23,7 +23,7 @@ function onSpotNode(maxRestarts: number, restartStrategy = 'ReplaceFailed') {
     cluster.pod(`vgg-w${index}-a1`).spec.nodeName = name;
   }
   const lose = (state: Partial<Node> | undefined) => {
-    const metadata = { name: 'spot', resourceVersion: '2' };
+    const metadata = { name: 'spot', resourceVersion: JSON.stringify(state) ?? '2' };
     if (state === undefined) store.remove({ metadata });
     else store.put({ ...state, metadata });
     cluster.reconcile();
@@ -73,6 +73,37 @@ describe('a lost node', () => {
     });
   }
 
+  const vanished = { name: 'worker', state: { terminated: { exitCode: 255, reason: 'Unknown' } } };
+  const reportsAfterReboot = {
+    'has lost the container': { containerStatuses: [vanished] },
+    'lacks its labels': { reason: 'NodeAffinity', containerStatuses: [] },
+    'lacks its devices': { reason: 'UnexpectedAdmissionError', containerStatuses: [] },
+  };
+  for (const [situation, report] of Object.entries(reportsAfterReboot)) {
+    it(`is not counted or avoided if it returns and ${situation}`, () => {
+      const { cluster, lose } = onSpotNode(0);
+      lose(withReady('Unknown'));
+      lose(withReady('True'));
+      cluster.change('vgg-w1-a1', { phase: 'Failed', ...report });
+      completeRestart(cluster);
+      const failures = [{ class: 'evicted', reason: 'NodeRestarted', message: 'node spot was restarted or recreated' }];
+      assert.partialDeepStrictEqual(cluster.status, { attempt: 2, restarts: { counted: 0 }, failures });
+      assert.equal(cluster.status.avoidedNodes, undefined);
+    });
+  }
+
+  it('is not counted if it is back before Kubernetes has missed it', () => {
+    const { cluster, lose, fallSilent } = onSpotNode(1);
+    fallSilent(20);
+    assert.equal(cluster.status.restarts?.counted, 1);
+    const lastTransitionTime = new Date(cluster.nowMs).toISOString();
+    lose({ status: { conditions: [{ type: 'Ready', status: 'True', lastTransitionTime }] } });
+    assert.partialDeepStrictEqual(cluster.status, {
+      restarts: { counted: 0 },
+      failures: [{ reason: 'NodeRestarted' }],
+    });
+  });
+
   it('does not excuse a worker that hangs on a healthy node', () => {
     const { cluster, fallSilent } = onSpotNode(0);
     fallSilent(80);
@@ -82,6 +113,7 @@ describe('a lost node', () => {
   it('keeps its workers while only its kubelet is unreachable', () => {
     const { cluster, lose } = onSpotNode(0);
     lose(withReady('Unknown'));
-    assert.deepEqual([cluster.status.phase, cluster.status.attempt], ['Running', 1]);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 1, workers: { summary: '1/2' } });
+    assert.equal(cluster.condition('Running'), 'True NodeUnreachable');
   });
 });

@@ -3,6 +3,7 @@ import type { FailureRule } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf } from '../conditions.ts';
+import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { type CauseClass, capitalised, type Termination } from '../restart.ts';
 
@@ -79,9 +80,9 @@ export function decideRestart(
   return { kind: 'restart', counted, failures, reason, message };
 }
 
-/** A full volume, or the kubelet's eviction under node pressure. Source: pkg/kubelet/eviction/helpers.go. */
+/** A full volume, or the kubelet's eviction under node pressure. */
 function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
-  return kind === 'noSpace' || (kind === 'evicted' && message.includes('was low on'));
+  return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
 
 export function matches(

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { hostnameLabel } from '../../kube/core.ts';
+import { hostnameLabel, type Node } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
-import { hasQuota, workloadCondition } from '../../kube/kueue.ts';
+import { hasQuota, isOnHold, workloadCondition } from '../../kube/kueue.ts';
+import { Store } from '../../kube/store.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 import { SimulatedKueue } from '../testing/simulated-kueue.ts';
 
@@ -109,6 +110,55 @@ describe('a job in a Kueue queue', () => {
     cluster.reconcile();
     assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), cluster.status.restarts?.counted], [[], false, 0]);
     assert.match(messageOf(cluster), /cannot be scheduled within this admission/);
+  });
+
+  it('gives back every such admission, lets others pass from the second on, and names the volume', () => {
+    const { cluster, kueue } = queued({ scheduling: { queueName: 'gpus' }, checkpoint: { volumeClaimName: 'zonal' } });
+    const message = "2 node(s) had untolerated taint(s), 2 node(s) didn't match PersistentVolume's node affinity";
+    for (const admission of [1, 2, 3]) {
+      kueue.admit();
+      cluster.reconcile();
+      cluster.schedule(`vgg-w0-a${admission}`, { reason: 'Unschedulable', message });
+      cluster.schedule(`vgg-w1-a${admission}`);
+      cluster.reconcile();
+      cluster.nowMs += 900_000;
+      cluster.reconcile();
+      assert.deepEqual(
+        [cluster.podNames, hasQuota(kueue.workload), isOnHold(kueue.workload)],
+        [[], false, admission > 1],
+      );
+      assert.match(messageOf(cluster), /cannot reach the volume of PersistentVolumeClaim zonal/);
+      cluster.nowMs += 300_000;
+      cluster.reconcile();
+    }
+  });
+
+  it('gives back its pods and its admission if a ResourceQuota refuses a pod', () => {
+    const { cluster, kueue } = queued();
+    cluster.admitPod = () =>
+      cluster.podNames.length < 1 ? undefined : new ApiError(403, 'Forbidden', 'exceeded quota');
+    kueue.admit();
+    for (let round = 0; round < 3; round++) cluster.reconcileOnce();
+    assert.deepEqual([cluster.podNames, cluster.condition('Running')], [['vgg-w0-a1'], 'False QuotaExceeded']);
+    cluster.nowMs += 900_000;
+    cluster.reconcile();
+    assert.deepEqual([cluster.podNames, hasQuota(kueue.workload), isOnHold(kueue.workload)], [[], false, true]);
+    cluster.nowMs += cluster.plan()!.requeueAfterMs!;
+    cluster.reconcile();
+    assert.deepEqual([isOnHold(kueue.workload), cluster.status.restarts?.counted], [false, 0]);
+  });
+
+  it('asks for the replacement of a faulty node by its hostname label', () => {
+    const { cluster, kueue } = running();
+    const store = new Store<Node>();
+    store.put({ metadata: { name: 'n0.zone.internal', labels: { [hostnameLabel]: 'n0' } } });
+    cluster.nodes = { availability: 'served', store };
+    const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ universal: 'n0' }] }] };
+    kueue.patch({ status: { admission: { podSetAssignments: [{ topologyAssignment }] } } });
+    cluster.pod('vgg-w1-a1').spec.nodeName = 'n0.zone.internal';
+    cluster.terminate('vgg-w1-a1', 18);
+    cluster.reconcile();
+    assert.deepEqual([cluster.status.attempt, kueue.workload.status?.unhealthyNodes], [1, [{ name: 'n0' }]]);
   });
 
   it('waits for a Kueue that is down to replace a faulty node, but not for one that has chosen it again', () => {

@@ -22,7 +22,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Action, type Patch, type Plan } from '../decision.ts';
+import { type Action, type Patch, type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -30,7 +30,7 @@ import { isActive } from '../placement/membership.ts';
 import { isAwaited, removePods, type WithFailurePolicy } from '../removal.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
-import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
+import { afterFailedReplacement, hasGivenUp, onUsableNodes } from './nodes.ts';
 import { flavorsOf, ungate, withAdmission } from './pods.ts';
 import {
   avoidedNodesOf,
@@ -43,12 +43,14 @@ import {
   policyPatch,
   workloadName,
 } from './workload.ts';
-import { evict, finish, podsReady, release } from './workload-status.ts';
+import { cannotStart, evict, finish, podsReady, release } from './workload-status.ts';
 
 /** Kueue assigns jobs without a queue to the LocalQueue of this name, if their namespace has one. */
 const defaultQueue = 'default';
 /** A queued job is reconciled this often while it avoids nodes, because their failures expire without an event. */
 const avoidanceRecheckMs = 60_000;
+/** How long a job that cannot start lets other jobs pass, unless `limits.startupSeconds` is shorter. */
+const backoffMs = 60_000;
 
 /** What the planner knows about a job that Kueue manages. */
 interface Queueing {
@@ -273,7 +275,8 @@ function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean
 }
 
 /** Ends the attempt and then deletes its pods, with their full grace period for a checkpoint. */
-function wait({ observed, job, avoided }: Queueing, problem: Problem): Plan {
+function wait(queueing: Queueing, problem: Problem): Plan {
+  const { observed, job, avoided } = queueing;
   const { status, pods, nowMs } = observed;
   if (!isBetweenAttempts(status)) {
     const ended = restartUncounted(observed, job, problem.reason, problem.message, timestamp(nowMs));
@@ -282,18 +285,42 @@ function wait({ observed, job, avoided }: Queueing, problem: Problem): Plan {
   const { overdue, ...removal } = removePods(observed, job, pods);
   // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
   const { startTime: _, ...kept } = status;
+  const isReturned = hasGivenUp(observed);
   const waiting = {
     ...kept,
     ...(status.attempt && { restarts: { counted: 0, nextTime: timestamp(nowMs), ...status.restarts } }),
     workers: countWorkers(observed, job),
+    ...(isReturned && { scheduling: { returnedAdmissions: (status.scheduling?.returnedAdmissions ?? 0) + 1 } }),
   };
   const next = completeStatus(observed, waiting, [
     accepted,
+    // The new reason tells the next admission from the one that the job has given up.
+    ...(isReturned ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const] : []),
     overdue ?? { type: 'Running', status: false, ...problem },
     { type: 'Suspended', status: false, reason: 'Resumed', message: 'spec.suspend is false' },
   ]);
   const recheck = avoided.length > 0 && { requeueAfterMs: avoidanceRecheckMs };
-  return withAdmitted(observed, { ...recheck, ...removal, status: next, events: [] }, false, problem);
+  const plan = withAdmitted(observed, { ...recheck, ...removal, status: next, events: [] }, false, problem);
+  const leftMs = backoffLeftMs(queueing);
+  return leftMs > 0 ? waking(plan, leftMs) : plan;
+}
+
+/** The time for which a Workload that could not start stays on hold. It counts from the release of the quota. */
+function backoffLeftMs({ observed, job, workload }: Queueing): number {
+  if (workload === undefined || trueCondition(workload, 'Evicted')?.reason !== cannotStart) return 0;
+  const durationMs = Math.min(backoffMs, job.spec.limits.startupSeconds * 1000);
+  if (hasQuota(workload)) return durationMs;
+  const releasedMs = Date.parse(workloadCondition(workload, 'QuotaReserved')?.lastTransitionTime ?? '');
+  return isOnHold(workload) ? observed.timeLeft('queue backoff', durationMs, releasedMs) : 0;
+}
+
+/** Why Kueue must not admit the Workload yet. A hold lets other jobs pass, so a fault is no reason for one. */
+function holdOf(queueing: Queueing): string | undefined {
+  if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
+  const isBackingOff = backoffLeftMs(queueing) > 0;
+  return (
+    queueing.outdated ?? (isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined)
+  );
 }
 
 /** The operator cannot see the Workload, which is no reason to stop the workers that Kueue has admitted. */
@@ -304,28 +331,66 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   return withAdmitted(observed, { ...plan, actions, status }, true, problem);
 }
 
+/** The steps from an admission that has ended to a place in the queue. See docs/design/operator-and-recovery.md. */
+type WorkloadState = 'Deleting' | 'Stopping' | 'Missing' | 'Finished' | 'Releasing' | 'Waiting';
+
+function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadState {
+  if (workload?.metadata.deletionTimestamp) return 'Deleting';
+  if (hasPods || !isBetweenAttempts(observed.status)) return 'Stopping';
+  if (workload === undefined) return 'Missing';
+  if (trueCondition(workload, 'Finished')) return 'Finished';
+  return hasQuota(workload) ? 'Releasing' : 'Waiting';
+}
+
 /** The next write to the Workload of a job that may not run. Each one triggers another reconcile. */
 function workloadActions(queueing: Queueing): Action[] {
-  const { observed, job, queue, workload, policy, avoided, image, outdated, hasPods } = queueing;
-  if (workload?.metadata.deletionTimestamp) return [];
-  // A hold lets other jobs pass, so only the user's changes cause one.
-  const hold = job.spec.suspend ? 'spec.suspend of the TrainingJob is true' : outdated;
-  if (hasPods || !isBetweenAttempts(observed.status))
-    return workload && hold ? patchStatus(workload, evict(workload, 'Stopped', hold, observed.nowMs)) : [];
-  if (workload === undefined) {
-    if (job.spec.suspend || creationProblem(queueing) !== undefined) return [];
-    const desired = desiredWorkload(job, queue, avoided, image);
-    return [{ kind: 'createWorkload', workload: { ...desired, spec: { ...desired.spec, ...policy } } }];
+  const { observed, workload } = queueing;
+  const hold = holdOf(queueing);
+  switch (workloadStateOf(queueing)) {
+    case 'Deleting':
+      return [];
+    case 'Stopping':
+      return workload && hold ? patchStatus(workload, evict(workload, 'Stopped', hold, observed.nowMs)) : [];
+    case 'Missing':
+      return creation(queueing);
+    case 'Finished':
+      return [deletion(workload!)];
+    case 'Releasing':
+      return releaseQuota(queueing, workload!, hold);
+    case 'Waiting':
+      return updateInQueue(queueing, workload!, hold);
   }
-  if (trueCondition(workload, 'Finished')) return [deletion(workload)];
-  const isCurrent = outdated === undefined && avoidedNodesOf(workload).join() === avoided.join();
-  const desired = isCurrent ? undefined : desiredWorkload(job, queue, avoided, image);
-  const change = desired && { metadata: { annotations: desired.metadata.annotations }, spec: desired.spec };
-  const status = release(workload, hold, observed.nowMs);
-  // Without a hold, the change races with the next admission. If it loses, the job has still kept its place.
-  if (hasQuota(workload)) return patchStatus(workload, status, hold ? undefined : change);
-  if (hold && status) return patchStatus(workload, status);
-  return change ? [patch(workload, change)] : (updatePolicy(queueing) ?? patchStatus(workload, status));
+}
+
+function creation(queueing: Queueing): Action[] {
+  const { job, queue, avoided, image, policy } = queueing;
+  if (job.spec.suspend || creationProblem(queueing) !== undefined) return [];
+  const desired = desiredWorkload(job, queue, avoided, image);
+  return [{ kind: 'createWorkload', workload: { ...desired, spec: { ...desired.spec, ...policy } } }];
+}
+
+/**
+ * Pod sets can change only without quota. Without a hold, Kueue may admit the Workload again at any moment, so their
+ * patch directly follows the release. If Kueue is faster, the job has still kept its place.
+ */
+function releaseQuota(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
+  const followUp = hold === undefined ? specPatch(queueing, workload) : undefined;
+  return patchStatus(workload, release(workload, hold, queueing.observed.nowMs), followUp);
+}
+
+/** Sets a hold before the spec changes, and lifts it afterwards, so that Kueue never admits an outdated Workload. */
+function updateInQueue(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
+  const holdChange = patchStatus(workload, release(workload, hold, queueing.observed.nowMs));
+  if (hold !== undefined && holdChange.length > 0) return holdChange;
+  const change = specPatch(queueing, workload);
+  return change ? [patch(workload, change)] : (updatePolicy(queueing) ?? holdChange);
+}
+
+/** Undefined if the Workload has the job's current queue and pod sets. */
+function specPatch({ job, queue, avoided, image, outdated }: Queueing, workload: Workload): Patch | undefined {
+  if (outdated === undefined && avoidedNodesOf(workload).join() === avoided.join()) return undefined;
+  const { metadata, spec } = desiredWorkload(job, queue, avoided, image);
+  return { metadata: { annotations: metadata.annotations }, spec };
 }
 
 function updatePolicy({ workload, policy }: Queueing): Action[] | undefined {

@@ -118,3 +118,6 @@ export function finish(workload: Workload, status: TrainingJobStatus, nowMs: num
   const message = conditionOf(status, outcome)?.message ?? '';
   return { conditions: conditionsWith(workload, nowMs, [['Finished', true, outcome, message]]) };
 }
+
+/** The reason of an eviction after which the Workload stays on hold for a while, so that other jobs can pass. */
+export const cannotStart = 'CannotStart';

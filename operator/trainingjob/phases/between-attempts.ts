@@ -107,7 +107,7 @@ function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
 function delayMsOf(job: Job, status: TrainingJobStatus): number {
   const reason = conditionOf(status, 'Restarting')?.reason;
   if (reason === 'Yielded') return yieldBackoffMs(job, status.scheduling);
-  if (reason === 'PartiallyScheduled') return rescheduleDelayMs(job, status.attempt ?? 0);
+  if (reason === 'PartiallyScheduled' || reason === 'PodsRefused') return rescheduleDelayMs(job, status.attempt ?? 0);
   return backoffMs(job, status.failures ?? []);
 }
 

@@ -92,7 +92,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   }
 
   const conditions =
-    startup === undefined ? runningConditions(attempt) : [accepted, withOverdue(startup.condition, removal.overdue)];
+    startup === undefined
+      ? runningConditions(observed, members)
+      : [accepted, withOverdue(startup.condition, removal.overdue)];
   const [compilation, preparation] = [compilationOf(observed), preparationOf(observed)];
   const isRejoining = status.recovery !== undefined && !isRunning;
   // Survivors become unready and ready one by one, which must not cost a status write each.
@@ -165,11 +167,22 @@ function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): strin
   return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 
-function runningConditions(attempt: number): DesiredCondition[] {
-  const message = `attempt ${attempt}: all workers are ready`;
+/** The job keeps running with an unreachable node, because only its kubelet may be cut off. */
+function runningConditions({ status, nodes }: Observed, members: readonly Member[]): DesiredCondition[] {
+  const message = `attempt ${status.attempt}: all workers are ready`;
+  const running = members.filter(({ state }) => state.kind === 'running');
+  const loss = running.map(({ pod }) => lossOf(nodes, pod.spec.nodeName)).find(Boolean);
+  const outlook = 'if its workers have stopped, the job restarts without counting a failure';
   return [
     accepted,
-    { type: 'Running', status: true, reason: 'AllWorkersReady', message },
+    loss === undefined
+      ? { type: 'Running', status: true, reason: 'AllWorkersReady', message }
+      : {
+          type: 'Running',
+          status: true,
+          reason: 'NodeUnreachable',
+          message: `attempt ${status.attempt}: ${loss.message}; ${outlook}`,
+        },
     { type: 'Restarting', status: false, reason: 'Running', message },
   ];
 }

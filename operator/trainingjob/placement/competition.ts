@@ -4,6 +4,7 @@ import { type TrainingJobStatus, trainingJobSpec } from '@hayate/crds/trainingjo
 import type { Node, Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import { desiredPod } from '../desired/pod.ts';
+import { parseExceededQuota, parseSchedulingFailure } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
 import { isActive } from './membership.ts';
@@ -17,7 +18,7 @@ type Requirement = { key: string; operator: string; values?: string[] };
 interface Demand {
   replicas: number;
   pod: PodSpec;
-  /** Includes the verdict of the scheduler or the API server. */
+  /** Quotes the message of the scheduler or the API server. */
   message: string;
 }
 
@@ -39,19 +40,13 @@ function demandOf(stored: StoredJob): Demand | undefined {
 export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
-  // Source: k8s.io/apiserver, plugin/resourcequota/controller.go. It lists only the exceeded resources.
-  const [, requested, limited] = /requested: (\S+), used: \S+, limited: ([^\s;)]+)/.exec(demand.message) ?? [];
-  if (requested === undefined || limited === undefined) return true;
-  const [requests, limits] = [amountsIn(requested), amountsIn(limited)];
+  const exceeded = parseExceededQuota(demand.message);
+  if (exceeded === undefined) return true;
+  const { requests, limits } = exceeded;
   if ([...requests].some(([name, amount]) => amount * demand.replicas > (limits.get(name) ?? Infinity))) return false;
   const isHeld = (name: string) =>
     held.some(({ spec }) => requestsOf(spec).has(name.replace(/^(requests|limits)\./, '')));
   return [...requests.keys()].some((name) => name === 'count/pods' || isHeld(name));
-}
-
-function amountsIn(list: string): Map<string, number> {
-  const pairs = list.split(',').map((pair) => pair.split('='));
-  return new Map(pairs.map(([name = '', amount]) => [name, parseQuantity(amount) ?? 0]));
 }
 
 /** True if `held` use what `other` lacks on a node where it can run, and such nodes have room for all its workers. */
@@ -60,9 +55,8 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   if (demand === undefined) return false;
   // Admission adds constraints that the template lacks, such as the node selector of a ResourceFlavor.
   const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
-  const lacking = [...demand.message.matchAll(/Insufficient ([\w./-]*\w)/g)].map(([, name]) => name!);
-  const lacksOnlyThese =
-    lacking.length > 0 && !/Too many pods|all claims|free ports|anti-affinity/.test(demand.message);
+  const { insufficient: lacking, hasOtherConflict } = parseSchedulingFailure(demand.message);
+  const lacksOnlyThese = lacking.length > 0 && !hasOtherConflict;
   const holders = held.filter(({ spec }) => !lacksOnlyThese || lacking.some((name) => requestsOf(spec).has(name)));
   // Kueue's topology-aware scheduling gives each pod a selector of its own.
   const wanted = [...new Map(pending.map(({ spec }) => [JSON.stringify(spec.nodeSelector), spec])).values()];

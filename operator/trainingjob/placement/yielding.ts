@@ -3,6 +3,7 @@ import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import { type Plan, waking } from '../decision.ts';
 import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
+import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
 import { yieldToOthers } from '../status/end-attempt.ts';
@@ -11,9 +12,6 @@ import { isActive } from './membership.ts';
 
 /** How long a job keeps its pods without placing another one, by its age among the competing jobs. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
-
-/** Scheduler messages about constraints that the deletion of other pods can satisfy. */
-const contended = /Insufficient|Too many pods|cannot allocate all claims|free ports|anti-affinity/;
 
 /**
  * Breaks deadlocks between partially placed jobs: records what a job waits for, and ends its attempt if it holds what
@@ -60,11 +58,16 @@ function holdMsOf(job: StoredJob, competitors: readonly StoredJob[]): number {
 }
 
 function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): TrainingJobStatus {
-  const { scheduling: { yields } = {}, ...rest } = status;
-  if (status.phase !== 'Starting' && status.phase !== 'Restarting') return rest;
-  const waitingFor = shortageOf(status, pods);
-  if (waitingFor === undefined && yields === undefined) return rest;
-  return { ...rest, scheduling: { ...(waitingFor && { waitingFor }), ...(yields !== undefined && { yields }) } };
+  const { scheduling: { yields, returnedAdmissions } = {}, ...rest } = status;
+  const isPlacing = status.phase === 'Starting' || status.phase === 'Restarting';
+  if (!isPlacing && status.phase !== 'Queued') return rest;
+  const waitingFor = isPlacing ? shortageOf(status, pods) : undefined;
+  const scheduling = {
+    ...(waitingFor && { waitingFor }),
+    ...(isPlacing && yields !== undefined && { yields }),
+    ...(returnedAdmissions !== undefined && { returnedAdmissions }),
+  };
+  return Object.keys(scheduling).length === 0 ? rest : { ...rest, scheduling };
 }
 
 function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
@@ -73,12 +76,6 @@ function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage |
   // A gap between two attempts would restart the delay of the job that blocks this one.
   const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
   if (status.restarts?.nextTime !== undefined) return previous;
-  if (pods.some(lacksCapacity)) return 'Nodes';
+  if (pods.some((pod) => schedulingFailureOf(pod)?.isContended)) return 'Nodes';
   return pods.length === 0 && conditionOf(status, 'Running')?.reason === 'Starting' ? previous : undefined;
-}
-
-function lacksCapacity({ status }: Pod): boolean {
-  const { reason, message = '' } = status?.conditions?.find(({ type }) => type === 'PodScheduled') ?? {};
-  // A nominated pod waits only for its preemption victims.
-  return reason === 'Unschedulable' && contended.test(message) && !status?.nominatedNodeName;
 }

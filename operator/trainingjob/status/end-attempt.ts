@@ -61,11 +61,13 @@ export const nodeVerdictMs = 60_000;
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
-  const lossBehind = ({ class: kind, node, attempt }: Failure) => {
-    if (kind === 'unresponsive') return lossOf(nodes, node);
+  const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
+    // The silence began shortly before the failure, and the node may be back by now.
+    const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
+    if (kind === 'unresponsive') return lossOf(nodes, node, sinceMs);
     // Such a failure names a survivor. The silent pod is still there, since no kubelet confirms its deletion.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
-    return peers.map(({ spec }) => lossOf(nodes, spec.nodeName)).find(Boolean);
+    return peers.map(({ spec }) => lossOf(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };
   const failure = failures.find((each) => nowMs - Date.parse(each.time) < 5 * nodeVerdictMs && lossBehind(each));
   if (failure === undefined || restarts === undefined || restarts.counted <= (restarts.recovered ?? 0)) return status;
@@ -93,12 +95,17 @@ export function fail(observed: Observed, reason: ConditionReason, message: strin
   return { actions: [], status: next, events: [warning('Failed', message)] };
 }
 
-/** Ends a partially scheduled attempt, to be retried later. Not counted as a failure. */
-export function releaseNodes(observed: Observed, job: Job, why: string): Plan {
+/** Ends an attempt that could not get all its pods, to be retried later. Not counted as a failure. */
+export function releaseNodes(
+  observed: Observed,
+  job: Job,
+  why: string,
+  reason: 'PartiallyScheduled' | 'PodsRefused' = 'PartiallyScheduled',
+): Plan {
   const delayMs = rescheduleDelayMs(job, observed.status.attempt ?? 0);
   const nextTime = new Date(observed.nowMs + delayMs).toISOString();
   const message = `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`;
-  return restartUncounted(observed, job, 'PartiallyScheduled', message, nextTime);
+  return restartUncounted(observed, job, reason, message, nextTime);
 }
 
 /** Ends an attempt that blocks other jobs. A yield is part of queueing, so `status.restarts` does not count it. */

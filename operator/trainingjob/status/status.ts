@@ -9,6 +9,7 @@ import type { Pod } from '../../kube/core.ts';
 import type { EventContent } from '../../kube/events.ts';
 import { conditionOf, type DesiredCondition, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
+import { lossOf } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
@@ -92,7 +93,12 @@ export function countWorkers(observed: Observed, job: Job): NonNullable<Training
   const desired = job.spec.workers.replicas;
   const states = observed.pods
     .filter((pod) => isMember(pod, observed.status, Number.MAX_SAFE_INTEGER))
-    .map((pod) => workerState(pod, observed.nowMs));
+    .map((pod): WorkerState => {
+      const state = workerState(pod, observed.nowMs);
+      // The pod of an unreachable node keeps the last status that its kubelet wrote.
+      const isStale = state.kind === 'running' && lossOf(observed.nodes, pod.spec.nodeName) !== undefined;
+      return isStale ? { kind: 'running', ready: false } : state;
+    });
   states.push(...removedAfterTraining(observed, job).map(() => ({ kind: 'succeeded' }) as const));
   const count = (holds: (state: WorkerState) => boolean) => states.filter(holds).length;
   const ready = count((state) => state.kind === 'running' && state.ready);
@@ -223,7 +229,7 @@ function initialGoodput(time: string): Goodput {
 }
 
 /** Restarts that do not recover from a failure. */
-const queueingReasons = /^(Yielded|PartiallyScheduled|Queued|Preempted|Deactivated|WorkloadDeleted)$/;
+const queueingReasons = /^(Yielded|PartiallyScheduled|PodsRefused|Queued|Preempted|Deactivated|WorkloadDeleted)$/;
 
 function stateOf(status: TrainingJobStatus, pods: readonly Pod[]): GoodputState | undefined {
   if (isFinished(status)) return undefined;

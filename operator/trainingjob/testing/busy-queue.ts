@@ -190,8 +190,11 @@ export class BusyQueue {
   }
 
   #runKueue(): void {
-    if (!this.isKueueUp) return;
     const known = this.jobs.filter((job) => job.workload !== undefined && !job.has('Finished'));
+    // A job that could not start twice in a row lets the others pass.
+    for (const job of known)
+      if (job.status.scheduling?.returnedAdmissions && isOnHold(job.workload!)) job.isEntitled = false;
+    if (!this.isKueueUp) return;
     for (const job of known) if (job.has('Evicted')) job.provisioned = undefined;
     const pending = known.filter(({ workload }) => !hasQuota(workload!) && !isOnHold(workload!));
     const queue = pending.filter(({ workload }) => workload!.spec.queueName === 'gpus');

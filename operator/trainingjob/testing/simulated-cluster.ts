@@ -101,9 +101,8 @@ export class SimulatedCluster {
     let rejection: ApiError | undefined;
     for (const action of plan.actions) {
       if (left-- <= 0) return plan.actions.length;
-      rejection = action.kind === 'createPod' ? this.admitPod() : undefined;
-      if (rejection !== undefined) break;
-      this.#perform(action);
+      if (action.kind === 'createPod') rejection ??= this.admitPod();
+      if (action.kind !== 'createPod' || rejection === undefined) this.#perform(action);
     }
     const { status, events } = planOutcome(observed, plan, rejection);
     const patch = mergeDiff(observed.written, status);

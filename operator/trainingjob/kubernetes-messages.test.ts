@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { withAdvice } from './advice.ts';
+import { withAdvice } from './kubernetes-messages.ts';
 import { SimulatedCluster } from './testing/simulated-cluster.ts';
 
 describe('the condition message of a job that cannot start', () => {

@@ -1,0 +1,167 @@
+/**
+ * Parses the messages of the scheduler, the kubelet and the API server. Kubernetes has no fields for these facts and
+ * may reword them, so no other module matches its text.
+ */
+import { parseQuantity } from '@hayate/crds/quantity.ts';
+import type { Pod, Terminated } from '../kube/core.ts';
+
+/** What the scheduler's Unschedulable message says. It covers all nodes, so several causes can hold at once. */
+export interface SchedulingFailure {
+  message: string;
+  /** Resources of which some node has too little free, such as `nvidia.com/gpu`. */
+  insufficient: string[];
+  /** Other pods use up something else: a node's pod slots, claimed devices or host ports, or an anti-affinity. */
+  hasOtherConflict: boolean;
+  /** Nodes that suit the pod are in use, so it may fit once other pods end. */
+  isContended: boolean;
+  /** Nodes were examined and rejected. Otherwise the cause is the pod's gang or its volume claims. */
+  blamesNodes: boolean;
+  /** Only the rest of the pod's gang is missing, so the pod itself may fit. */
+  blamesGang: boolean;
+  blamesVolume: boolean;
+  blamesHostPorts: boolean;
+}
+
+/** The wordings of the VolumeBinding and VolumeZone plugins for a volume that the node cannot reach. */
+const volumeElsewhere =
+  /volume node affinity conflict|PersistentVolume's node affinity|no available volume zone|plugin\(s\) \[[^\]]*VolumeBinding/;
+
+/** Source: pkg/scheduler/framework/plugins. `message` may also be a condition of a job that quotes the scheduler. */
+export function parseSchedulingFailure(message: string): SchedulingFailure {
+  const insufficient = [...message.matchAll(/Insufficient ([\w./-]*\w)/g)].map(([, name]) => name!);
+  const hasOtherConflict = /Too many pods|cannot allocate all claims|free ports|anti-affinity/.test(message);
+  return {
+    message,
+    insufficient,
+    hasOtherConflict,
+    isContended: insufficient.length > 0 || hasOtherConflict,
+    blamesNodes: /node\(s\)|Insufficient|Too many pods/.test(message),
+    blamesGang: /pod ?group|gang/i.test(message) && !message.includes('affinity'),
+    blamesVolume: volumeElsewhere.test(message) || /persistent ?volume/i.test(message),
+    blamesHostPorts: message.includes('free ports'),
+  };
+}
+
+/** Undefined unless the pod is unschedulable. A nominated pod waits only for its preemption victims. */
+export function schedulingFailureOf({ status }: Pod): SchedulingFailure | undefined {
+  const scheduled = status?.conditions?.find(({ type }) => type === 'PodScheduled');
+  if (scheduled?.reason !== 'Unschedulable' || status?.nominatedNodeName) return undefined;
+  return parseSchedulingFailure(scheduled.message ?? '');
+}
+
+export function isQuotaExceeded(message: string): boolean {
+  return message.includes('exceeded quota');
+}
+
+/**
+ * The amounts that a refused pod requested, and the limits of the ResourceQuota, for the exceeded resources only.
+ * Source: k8s.io/apiserver, plugin/resourcequota/controller.go.
+ */
+export function parseExceededQuota(message: string): Record<'requests' | 'limits', Map<string, number>> | undefined {
+  const [, requested, limited] = /requested: (\S+), used: \S+, limited: ([^\s;)]+)/.exec(message) ?? [];
+  if (requested === undefined || limited === undefined) return undefined;
+  return { requests: amountsIn(requested), limits: amountsIn(limited) };
+}
+
+function amountsIn(list: string): Map<string, number> {
+  const pairs = list.split(',').map((pair) => pair.split('='));
+  return new Map(pairs.map(([name = '', amount]) => [name, parseQuantity(amount) ?? 0]));
+}
+
+/** Whether the API server's refusal is about this pod. */
+export function namesPod(message: string, { metadata }: Pod): boolean {
+  return message.includes(`"${metadata.name}"`);
+}
+
+/** An eviction by the kubelet under node pressure. Source: pkg/kubelet/eviction/helpers.go. */
+export function isNodePressure(message: string): boolean {
+  return message.includes('was low on');
+}
+
+/** Reads the message of a node's Ready condition. Source: pkg/kubelet/nodeshutdown. */
+export function isShuttingDown(message = ''): boolean {
+  return message.includes('shutting down');
+}
+
+/** The kubelet had no room for the pod, or was shutting down. */
+export function isRejectedByNode({ status }: Pod): boolean {
+  return /^(OutOf|NodeShutdown)/.test(status?.reason ?? '');
+}
+
+/** The kubelet's admission failed. After a restart, a kubelet admits its running pods again. */
+export function hasFailedAdmission({ status }: Pod): boolean {
+  return /^(OutOf|NodeAffinity$|UnexpectedAdmissionError$|TaintToleration$)/.test(status?.reason ?? '');
+}
+
+/** How containerd and the kubelet, respectively, report a container that vanished, as it does in a reboot. */
+export function hasVanished({ exitCode, reason }: Terminated): boolean {
+  return (exitCode === 255 && reason === 'Unknown') || reason === 'ContainerStatusUnknown';
+}
+
+/** The container could not be started, because its arguments and variables exceed the kernel's limit. */
+export function exceedsArgumentLimit({ exitCode, message = '' }: Terminated): boolean {
+  return exitCode === 128 && /argument list too long|E2BIG/.test(message);
+}
+
+/** Advice for known Kubernetes messages about pods that cannot start or were evicted. */
+const known: readonly (readonly [RegExp, string])[] = [
+  [
+    /low on resource: (ephemeral-storage|inodes)/,
+    'set resources.requests.ephemeral-storage in workers.template to what the pod writes (see hayate plan), or put HF_HOME and the checkpoints on a volume',
+  ],
+  [/low on resource: memory/, 'raise resources.requests.memory in workers.template (see hayate plan)'],
+  [
+    /ephemeral (local )?storage (limit|usage)|Usage of EmptyDir/,
+    'raise that limit in workers.template (see hayate plan), or put HF_HOME and the checkpoints on a volume',
+  ],
+  [/exceeded quota/, 'the job is waiting for quota: stop other workloads, or raise the quota'],
+  [
+    /failed quota: .* must specify/,
+    "the namespace's quota requires these resources: set them in resources of each container in workers.template",
+  ],
+  [/no PriorityClass with name/, 'correct priorityClassName in workers.template: kubectl get priorityclass'],
+  [
+    /violates PodSecurity/,
+    'remove these settings from workers.template, or run the job in a namespace that allows them (label pod-security.kubernetes.io/enforce)',
+  ],
+  [
+    /security context constraint.*fsGroup/s,
+    "set securityContext.fsGroup in workers.template to the first number of the namespace's annotation openshift.io/sa.scc.supplemental-groups",
+  ],
+  [
+    /has runAsNonRoot and image/,
+    'set securityContext.runAsUser in workers.template to a user other than 0, or runAsNonRoot: false if the namespace allows root',
+  ],
+  [/serviceaccount "[^"]*" not found/, 'create the service account, or correct serviceAccountName in workers.template'],
+  [/RuntimeClass "[^"]*" not found/, 'correct runtimeClassName in workers.template: kubectl get runtimeclass'],
+  [
+    /unbound immediate PersistentVolumeClaims|available persistent volumes to bind/,
+    'a PersistentVolumeClaim is unbound: give it a storageClassName that exists, or make a storage class the default (kubectl get pvc,storageclass)',
+  ],
+  [/persistentvolumeclaim "[^"]*" not found/, 'create the claim, or correct its name'],
+  [
+    /Insufficient \S*(?:gpu|mig-)/,
+    'no node has enough free GPUs: wait for other jobs, add nodes, or check that the device plugin runs (kubectl describe nodes)',
+  ],
+  [
+    /non-empty scheduling gates/,
+    'a queue has not released the pod yet; for Kueue, see kubectl describe workloads.kueue.x-k8s.io',
+  ],
+  [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
+  [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
+  [/untolerated taint/, 'add a toleration for the taint to workers.template, if the job may run there'],
+  [/node affinity\/selector/, 'correct nodeSelector or affinity in workers.template, or label the nodes'],
+];
+
+function volumeAdvice(pod: Pod | undefined): string {
+  const claims = (pod?.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
+  const volume = claims.length === 0 ? 'its volume' : `the volume of PersistentVolumeClaim ${claims.join(' or ')}`;
+  return `the nodes that are left cannot reach ${volume}: wait for nodes in its zone, or use storage that all nodes reach, such as S3`;
+}
+
+/** Appends advice to a Kubernetes message, if any applies. `pod` is the pod that the message is about. */
+export function withAdvice(message: string, pod?: Pod): string {
+  // A volume confines the pod to some nodes, so advice on the taints or labels of the others would mislead.
+  const advice = volumeElsewhere.test(message) ? volumeAdvice(pod) : known.find(([words]) => words.test(message))?.[1];
+  return advice === undefined ? message : `${message.replace(/[.\s]+$/, '')}; ${advice}`;
+}
