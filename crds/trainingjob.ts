@@ -44,7 +44,13 @@ const trainingFields = z.object({
     .describe(
       'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
     ),
-  steps: z.int32().min(1).optional().describe('Number of training steps. Exactly one of steps and epochs must be set.'),
+  steps: z
+    .int32()
+    .min(0)
+    .optional()
+    .describe(
+      'Number of training steps. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.',
+    ),
   epochs: z
     .int32()
     .min(1)

@@ -390,8 +390,8 @@ spec:
                       format: int32
                     steps:
                       type: integer
-                      description: Number of training steps. Exactly one of steps and epochs must be set.
-                      minimum: 1
+                      description: Number of training steps. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.
+                      minimum: 0
                       maximum: 2147483647
                       format: int32
                     epochs:

@@ -343,3 +343,6 @@ export const finalReport = z.object({
   }),
 });
 export type FinalReport = z.output<typeof finalReport>;
+
+/** A job with `steps: 0` validates its initial model, and writes neither checkpoints nor a model. */
+export const onlyEvaluates = ({ training }: { training: { steps?: number | undefined } }) => training.steps === 0;

@@ -48,7 +48,7 @@ export async function dryRunJob(
   };
   try {
     const result = await dryRun(request, env, { onRunning, onActivity: progress.onActivity }, signal);
-    return result.ok ? result : { ok: false, problem: `${job.file}: ${job.name}: ${result.problem}` };
+    return result.ok ? result : { ...result, problem: `${job.file}: ${job.name}: ${result.problem}` };
   } finally {
     clearTimeout(waiting);
     program.remove();

@@ -19,10 +19,11 @@ export async function validate(
 ): Promise<number> {
   let status = 0;
   for (const job of jobs) {
-    const unchecked = whyUnchecked(job, configuration);
+    const lacking = whyUnchecked(job, configuration);
     // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
-    const isTried = unchecked === undefined || job.object.spec.training.program.builtin !== undefined;
+    const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { checksInputs: true }, signal) : undefined;
+    const unchecked = lacking ?? tried?.absentModel;
     if (tried?.ok === false && unchecked === undefined) {
       terminal.writeError(`${tried.problem}\n`);
       status = 2;
@@ -41,7 +42,7 @@ export async function validate(
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       warnings.push(...clusterWarnings(job), ...removedSettings(job));
-      if (tried?.ok === false) warnings.push(`without it: ${tried.problem}`);
+      if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
     }

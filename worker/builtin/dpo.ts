@@ -30,10 +30,15 @@ const data = textData<Parameters>({
 export default defineTraining<Parameters, Targets, Logits>({
   parameters: schema.superRefine(checkValidation),
   model: async (tf, parameters) => {
-    const { build } = await openLanguageModel(parameters);
+    const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    const [reference, policy] = [build(tf, { ...options, lora: undefined }), build(tf, options)];
-    [reference.name, policy.name, reference.trainable] = ['reference', 'policy', false];
+    // An adapter that is continued stays unmerged in the reference too, so that both models share the frozen weights.
+    const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
+    const reference = build(tf, { ...options, lora: referenceLora });
+    const policy = build(tf, options);
+    reference.name = 'reference';
+    reference.trainable = false;
+    policy.name = 'policy';
     const inputs = policy.inputNames.map((name) => tf.input({ name, shape: [options.sequenceLength], dtype: 'int32' }));
     const outputs = [reference, policy].map((model) => withoutDropout(model).apply(inputs));
     return tf.model({ inputs, outputs: outputs as typeof inputs });

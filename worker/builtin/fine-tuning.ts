@@ -2,12 +2,12 @@ import { z } from 'zod';
 import { probability } from '../hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../hugging-face/architectures/lora-targets.ts';
 import { modelError } from '../hugging-face/config.ts';
-import { fromPretrained } from '../hugging-face/from-pretrained.ts';
+import { fromPretrained, type PretrainedOptions } from '../hugging-face/from-pretrained.ts';
 import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
 
 export const fineTuningParameters = z.object({
-  model: z.string('must be owner/name on the Hugging Face Hub, or the path of a folder'),
+  model: z.string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder'),
   revision: z.string().optional(),
   config: z.record(z.string(), z.unknown()).optional(),
   data: z.string('must be the location of the training data'),
@@ -28,14 +28,17 @@ export const fineTuningParameters = z.object({
   warmupSteps: z.int().min(0).optional(),
   warmupRatio: z.number().min(0).max(1).optional(),
   weightDecay: z.number().min(0).default(0),
+  maxGradNorm: z.number().min(0).default(1),
   gradientAccumulationSteps: z.int().min(1).default(1),
 });
 type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
 
+type TokenizerParameters = Pick<PretrainedOptions, 'chatTemplate' | 'addedTokens'>;
+
 /** @throws the error of {@link modelError} if `types` does not list the model's type */
-export async function openModel(parameters: Parameters & { chatTemplate?: string | undefined }, types?: string[]) {
-  const { model, revision, config, chatTemplate } = parameters;
-  const pretrained = await fromPretrained(model, { revision, config, chatTemplate });
+export async function openModel(parameters: Parameters & TokenizerParameters, types?: string[]) {
+  const { model, revision, config, chatTemplate, addedTokens } = parameters;
+  const pretrained = await fromPretrained(model, { revision, config, chatTemplate, addedTokens });
   const type = String(pretrained.config['model_type']);
   if (types === undefined || types.includes(type)) return pretrained;
   throw modelError(model, `the program needs a model of type ${types.join(', ')}, not ${type}`);
@@ -63,7 +66,7 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
     },
     epsilon: 1e-8,
     weightDecay: { rate: weightDecay, except: 'vectors' },
-    clip: { globalNorm: 1 },
+    ...(parameters.maxGradNorm > 0 && { clip: { globalNorm: parameters.maxGradNorm } }),
     gradientAccumulationSteps,
   };
 }

@@ -159,12 +159,12 @@ function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata): Buffe
 
 /** Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. */
 export function safetensorsHeader(
-  tensors: readonly TensorSpec[],
+  tensors: readonly (TensorSpec & { storedType?: 'F32' | 'BF16' | 'F16' })[],
   metadata: Readonly<Record<string, string>>,
-  dtype: 'F32' | 'BF16' | 'F16' = 'F32',
 ): Buffer<ArrayBuffer> {
   let end = 0;
   const entries = tensors.map((tensor) => {
+    const { storedType: dtype = 'F32' } = tensor;
     const start = end;
     end += totalBytes([tensor]) / (dtype === 'F32' ? 1 : 2);
     return `,${JSON.stringify(tensor.name)}:${JSON.stringify({ dtype, shape: tensor.shape, data_offsets: [start, end] })}`;

@@ -37,3 +37,13 @@ export async function readResult(
   if (saved?.training !== of.training || saved.final.weightsDigest !== (await of.weightsDigest())) return undefined;
   return { report: saved.report, final: saved.final };
 }
+
+/** The final report in an attempt's result.json. Undefined unless that attempt finished the job. */
+export async function readFinalReport(
+  directory: string,
+  storage: Storage,
+): Promise<Pick<FinalReport, 'model'> | undefined> {
+  // Other fields may be those of another version.
+  const schema = z.object({ final: finalReport.pick({ model: true }) });
+  return (await readJson(joinLocation(directory, resultName), schema, storage))?.final;
+}

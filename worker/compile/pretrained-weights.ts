@@ -1,14 +1,15 @@
+import { jobIn } from '../checkpoint/earlier-model.ts';
 import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { matchStateDict, openStateDict } from '../hugging-face/load-weights.ts';
+import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from '../hugging-face/load-weights.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
 import { dequantized, matchQuantized } from '../model-files/quantized-weights.ts';
 import { readModel } from '../model-files/read-model.ts';
 import { readWeights } from '../model-files/read-weights.ts';
-import { quantizedShapes } from '../program/pretrained.ts';
+import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
@@ -22,11 +23,6 @@ export interface WeightSourceContext {
   job: Pick<JobFile, 'namespace' | 'uid'>;
 }
 
-/** The name in `job:NAME`, or undefined if `source` is a path or URL. */
-export function jobIn(source: string): string | undefined {
-  return /^job:(.+)$/.exec(source)?.[1];
-}
-
 /** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
 export async function matchPretrainedWeights(
   { source, context }: { source: string; context: WeightSourceContext },
@@ -36,7 +32,11 @@ export async function matchPretrainedWeights(
   const quantized = quantizedShapes(pretrained);
   if (pretrained?.source?.name === source) {
     const stateDict = await openStateDict(pretrained.source);
-    return await matchQuantized(layout, quantized, (each) => matchStateDict(source, each, pretrained, stateDict));
+    const adapter = await openAdapter(pretrained);
+    const match = (each: StateLayout) => matchStateDict(source, each, pretrained, stateDict, adapter);
+    const found = await matchQuantized(layout, quantized, match);
+    const unused = [...found.unused, ...(await unusedAdapter(pretrained.source))];
+    return { ...found, unused, origin: describeOrigin(pretrained.source) };
   }
   const job = jobIn(source);
   const { model, checkpoint } = job === undefined ? {} : await modelOfJob(job, context);
@@ -49,6 +49,11 @@ export async function matchPretrainedWeights(
     ...(await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file))),
     ...(checkpoint && { checkpoint }),
   };
+}
+
+function describeOrigin({ adapter, ...base }: PretrainedSource): string {
+  const nameOf = ({ name, job }: ModelLocation) => (job === undefined ? name : `job:${job}`);
+  return adapter === undefined ? nameOf(base) : `${nameOf(base)} and the adapter of ${nameOf(adapter)}`;
 }
 
 /** The newest usable checkpoint of an earlier job. Throws ProgramError if it has none. */

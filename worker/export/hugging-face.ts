@@ -6,13 +6,28 @@ import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
 import { openStateDict, stateDictEntries } from '../hugging-face/load-weights.ts';
-import { isTextWeight, multimodalModels, withOverrides } from '../hugging-face/multimodal.ts';
+import { isTextWeight, multimodalModels, textConfig } from '../hugging-face/multimodal.ts';
+import { withOverrides } from '../hugging-face/overrides.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
-import { type ModelTensor, readTensor, valuesOf } from '../model-files/source-tensor.ts';
-import { copiedFiles, type PretrainedInfo, type WeightMapping } from '../program/pretrained.ts';
-import { StorageError } from '../storage/storage-error.ts';
+import { loadTensor, type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
+import { withLowRankUpdate, withRows } from '../model-files/weight-edits.ts';
 import {
+  copiedFiles,
+  exportsAdapter,
+  hubBaseOf,
+  type Lineage,
+  lineageKey,
+  lineageOf,
+  type PretrainedInfo,
+  type WeightMapping,
+} from '../program/pretrained.ts';
+import { StorageError } from '../storage/storage-error.ts';
+import { modelCard, modelCardName } from './model-card.ts';
+import { isRepresentable } from './rounding.ts';
+import {
+  type Dtype,
+  type ExportedTensor,
   exportDtypes,
   indexName,
   type SafetensorsOptions,
@@ -52,72 +67,128 @@ export interface HuggingFaceOptions extends SafetensorsOptions {
  * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT.
  * @throws StorageError if the model is not a Hugging Face model
  */
-export async function huggingFaceFormat(
-  { layers, tensors }: TrainedModel,
-  given: HuggingFaceOptions = {},
-): Promise<ModelFile[]> {
-  const problem = exportProblem(layers);
+export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceOptions = {}): Promise<ModelFile[]> {
+  const problem = exportProblem(model.layers);
   if (problem !== undefined) {
     const flag = given.merge ? '--merge' : '--format';
     throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit ${flag}`);
   }
-  const { weights: all, config, adapterConfig, files } = layers.pretrained as PretrainedInfo;
-  const weights = all.filter(({ isReference }) => !isReference);
-  const baseDtype = given.merge ? exportDtypes.find((dtype) => dtype === config['dtype']) : undefined;
-  const options = { ...given, dtype: given.dtype ?? baseDtype ?? 'float32' };
-  const isAdapter = adapterConfig !== undefined && !given.merge;
-  const entriesOf = (mapping: WeightMapping) => toStateDict(mapping, tensors.get(mapping.name)!);
-  const merged = (mapping: WeightMapping) =>
-    entriesOf(mapping).map((entry) => {
-      const [a, b] = weights.filter(({ adapts }) => adapts === entry.name);
-      if (a === undefined || b === undefined) return entry;
-      const scale = Number(adapterConfig?.['lora_alpha']) / Number(adapterConfig?.['r']);
-      return mapping.layout === 'transposed'
-        ? withLowRankUpdate(entry, entriesOf(b)[0]!, entriesOf(a)[0]!, scale)
-        : withLowRankUpdate(entry, tensors.get(a.name)!, tensors.get(b.name)!, scale);
-    });
-  const stateDict = isAdapter
-    ? weights
-        .filter(({ role }) => role !== 'backbone')
-        .flatMap((mapping) => entriesOf({ ...mapping, keys: mapping.adapterKeys ?? mapping.keys }))
-        .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}` }))
-    : [
-        ...weights.filter(({ role }) => role !== 'adapter').flatMap(merged),
-        ...(await otherWeights(layers.pretrained!, given)),
-      ];
-  const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
-  const json = (name: string, value: object) => ({
-    name,
-    content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
-  });
+  const pretrained = model.layers.pretrained!;
+  const defaultDtype = given.merge ? baseDtypeOf(pretrained) : undefined;
+  const options = { ...given, dtype: given.dtype ?? defaultDtype ?? 'float32' };
+  const isAdapter = exportsAdapter(pretrained) && !given.merge;
+  const copies = Object.entries(pretrained.files)
+    // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
+    .filter(([name]) => copiedFiles.includes(name))
+    .map(([name, packed]) => ({
+      name,
+      content: [gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: maxBytesOf(name) })],
+    }));
+  return [
+    ...copies,
+    { name: modelCardName, content: [Buffer.from(modelCard(pretrained, model.history, given))] },
+    ...(isAdapter ? adapterFiles(model, pretrained, options) : await wholeModelFiles(model, pretrained, options)),
+  ];
+}
+
+type ResolvedOptions = HuggingFaceOptions & { dtype: Dtype };
+
+const jsonFile = (name: string, value: unknown) => ({
+  name,
+  content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
+});
+
+/** The dtype of the model that the first stage started from. A multimodal model may name it only in `text_config`. */
+function baseDtypeOf({ config }: PretrainedInfo): Dtype | undefined {
+  const text = textConfig(config);
+  const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
+  return exportDtypes.find((dtype) => dtype === named);
+}
+
+function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
+  const isEmpty = Object.values(lineage).every((value) => value === undefined);
+  return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
+}
+
+function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
+  const { weights, config, adapterConfig } = pretrained;
+  const stateDict = weights
+    .filter(({ role, isReference }) => role !== 'backbone' && !isReference)
+    .flatMap((each) => toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!))
+    .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}`, isTrained: true }));
+  const quantization = weights.some(({ quantized }) => quantized !== undefined) ? 'nf4' : undefined;
   return [
     // PEFT reads no shards.
-    ...(isAdapter
-      ? [safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options)]
-      : shardedSafetensors(stateDict, { format: 'pt' }, options)),
-    ...Object.entries(files)
-      // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
-      .filter(([name]) => copiedFiles.includes(name))
-      .map(([name, packed]) => ({
-        name,
-        content: [gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: maxBytesOf(name) })],
-      })),
+    safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
-    isAdapter
-      ? json('base_config.json', config)
-      : // transformers 4 calls it torch_dtype.
-        json('config.json', { ...withOverrides(config, untied), dtype: options.dtype, torch_dtype: options.dtype }),
-    ...(isAdapter ? [json('adapter_config.json', adapterConfig)] : []),
+    jsonFile('base_config.json', withLineage(config, { quantization })),
+    jsonFile('adapter_config.json', adapterConfig),
   ];
+}
+
+async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
+  const { dtype } = options;
+  const baseDtype = baseDtypeOf(pretrained);
+  const weights = pretrained.weights.filter(({ isReference }) => !isReference);
+  const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
+  /** Some models keep a few weights in float32, such as Qwen3.5's `A_log`. Unless trained, they keep their bits. */
+  const unchanged = async (entry: ModelTensor, stored = entry): Promise<ExportedTensor> =>
+    dtype === baseDtype && !(await fitsDtype(stored, dtype)) ? { ...entry, dtype: 'float32' } : entry;
+
+  // Frozen weights may have been trained by an earlier stage.
+  const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
+  const stateDict: ExportedTensor[] = [];
+  for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
+    const stored = model.tensors.get(mapping.name)!;
+    const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
+    for (const entry of toStateDict(mapping, stored)) {
+      const adapter = adapters.get(entry.name);
+      if (adapter !== undefined) stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
+      else if (isTrained || isOfEarlierJob) stateDict.push({ ...entry, isTrained: true });
+      else stateDict.push(await unchanged(entry, stored));
+    }
+  }
+  for (const entry of await otherWeights(pretrained, options)) stateDict.push(await unchanged(entry));
+
+  const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
+  const lineage = { base: hubBaseOf(pretrained), dtype: baseDtype === dtype ? undefined : baseDtype };
+  // transformers 4 calls it torch_dtype.
+  const config = { ...withOverrides(pretrained.config, untied), dtype, torch_dtype: dtype };
+  return [
+    ...shardedSafetensors(stateDict, { format: 'pt' }, options),
+    jsonFile('config.json', withLineage(config, lineage)),
+  ];
+}
+
+/** Tests the first values, since a weight that was stored in float32 has hardly any that a 16-bit type represents. */
+async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
+  if (dtype === 'float32') return true;
+  for await (const chunk of valuesOf(tensor, { first: 0, end: Math.min(2 ** 14, elementsOf(tensor.shape)) }))
+    if (!isRepresentable(chunk, dtype)) return false;
+  return true;
+}
+
+/** An entry of the state dict with its adapter: two low-rank matrices, or the rows of trainable tokens. */
+function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMapping[], model: TrainedModel) {
+  const [a, b] = adapter as [WeightMapping, WeightMapping];
+  const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
+  if (a.tokenIds !== undefined) return withRows(entry, a.tokenIds, stored(a));
+  const { lora_alpha: alpha, r: rank } = model.layers.pretrained!.adapterConfig!;
+  const scale = Number(alpha) / Number(rank);
+  if (mapping.layout !== 'transposed') return withLowRankUpdate(entry, stored(a), stored(b), scale);
+  return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
 }
 
 /** The weights of a multimodal model besides its text model. They stay in the source, and are in no checkpoint. */
 async function otherWeights({ source, config }: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
   if (source === undefined || !multimodalModels.has(config['model_type'])) return [];
+  // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
+  const origin = lineageOf(config).base ?? source;
   try {
-    return (await openStateDict(source, onDownload)).filter(({ name }) => !isTextWeight(name));
+    const stateDict = await openStateDict(source, onDownload).catch(() => openStateDict(origin, onDownload));
+    return stateDict.filter(({ name }) => !isTextWeight(name));
   } catch (cause) {
-    const problem = `the export copies the vision weights of ${source.name}, but ${(cause as Error).message}`;
+    const problem = `the export copies the vision weights of ${origin.name}, but ${(cause as Error).message}`;
     throw new StorageError('failed', `${problem}; export where that model is available`, cause);
   }
 }
@@ -130,40 +201,6 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
-/** Streams `weight + scale · left · right`, for `[rows, columns]`, `[rows, rank]` and `[rank, columns]`. */
-function withLowRankUpdate(weight: ModelTensor, left: ModelTensor, right: ModelTensor, scale: number): ModelTensor {
-  const [rank, columns] = right.shape as [number, number];
-  async function* chunks() {
-    const [a, b] = [await load(left), await load(right)];
-    const update = new Float64Array(columns);
-    let at = 0;
-    for await (const chunk of valuesOf(weight)) {
-      const sums = new Float32Array(chunk.length);
-      for (let index = 0; index < chunk.length; index++, at++) {
-        const column = at % columns;
-        if (column === 0) multiplyRow(a.subarray((at / columns) * rank, (at / columns + 1) * rank), b, update);
-        sums[index] = chunk[index]! + scale * update[column]!;
-      }
-      yield sums;
-    }
-  }
-  return { name: weight.name, shape: weight.shape, chunks };
-}
-
-function multiplyRow(row: Float32Array, matrix: Float32Array, product: Float64Array): void {
-  product.fill(0);
-  for (let k = 0, from = 0; k < row.length; k++) {
-    const factor = row[k]!;
-    for (let column = 0; column < product.length; column++) product[column]! += factor * matrix[from++]!;
-  }
-}
-
-async function load(tensor: ModelTensor): Promise<Float32Array> {
-  const values = new Float32Array(elementsOf(tensor.shape));
-  await readTensor(tensor, values);
-  return values;
-}
-
 /** Holds one weight in memory at a time. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
   const entries = stateDictEntries(mapping, tensor.shape);
@@ -174,7 +211,7 @@ function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[]
     const firstOutput = end;
     end += entry.shape[0] as number;
     async function* chunks() {
-      const values = await load(tensor);
+      const values = await loadTensor(tensor);
       const [outputs = 1, ...rest] = entry.shape;
       const outputsPerChunk = Math.ceil(chunkBytes / 4 / elementsOf(rest));
       for (let at = 0; at < outputs; at += outputsPerChunk)

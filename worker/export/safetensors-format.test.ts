@@ -9,7 +9,7 @@ import { defaultStorage } from '../storage/open-storage.ts';
 import { indexName, type SafetensorsOptions } from './safetensors-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 
-function modelOf(values: readonly (readonly number[])[]) {
+function modelOf(values: readonly (readonly number[])[], { isFrozen = false, config = {} } = {}) {
   const tensors = values.map((data, at) => ({ name: `w${at}`, shape: [data.length], data: Float32Array.from(data) }));
   const weights = tensors.map(({ name }) => ({ name, layersName: name }));
   const mappings = tensors.map(({ name }) => ({
@@ -19,13 +19,16 @@ function modelOf(values: readonly (readonly number[])[]) {
     layout: 'same' as const,
   }));
   const pretrained = {
-    config: { dtype: 'float32' },
+    config: { dtype: 'float32', ...config },
     weights: mappings,
     files: {},
     source: undefined,
     adapterConfig: undefined,
   };
-  return trainedModel({ topology: {}, weights, pretrained }, { step: 1, tensors });
+  return trainedModel(
+    { topology: {}, weights, pretrained },
+    { step: 1, tensors: isFrozen ? [] : tensors, frozen: isFrozen ? tensors : [] },
+  );
 }
 
 const write = (folder: string, values: number[][], options: SafetensorsOptions, storage = defaultStorage) =>
@@ -53,11 +56,52 @@ describe('a Hugging Face export', () => {
     await fc.assert(property, { numRuns: 20 });
   });
 
-  it('rounds to bfloat16 like PyTorch, and says so in the config', async () => {
+  it('rounds frozen weights to bfloat16 like PyTorch, and says so in the config', async () => {
     await using folder = await temporary();
-    await write(folder.path, [[1.00390625, 1.01171875, Math.PI]], { dtype: 'bfloat16' });
+    const model = modelOf([[1.00390625, 1.01171875, Math.PI]], { isFrozen: true });
+    await writeModel(folder.path, model, ['huggingface'], defaultStorage, { dtype: 'bfloat16' });
     assert.deepEqual(await read(folder.path), [[1, 1.015625, 3.140625]]);
     assert.match(await readFile(path.join(folder.path, 'config.json'), 'utf8'), /"dtype": "bfloat16"/);
+  });
+
+  for (const [dtype, spacing] of [
+    ['bfloat16', 2 ** -7],
+    ['float16', 2 ** -10],
+  ] as const) {
+    it(`keeps an update of a tenth of the spacing of ${dtype} in expectation, and repeats`, async () => {
+      await using folder = await temporary();
+      const count = 40_000;
+      const weights = [1 + spacing / 10, -1.5 + spacing / 10, 1.5].map((value) => Array<number>(count).fill(value));
+      await write(folder.path, weights, { dtype });
+      const exported = await read(folder.path);
+      const [up, towardZero, unchanged] = exported as [number[], number[], number[]];
+      assert.deepEqual(new Set(up), new Set([1, 1 + spacing]));
+      assert.deepEqual(new Set(towardZero), new Set([-1.5, -1.5 + spacing]));
+      assert.deepEqual(new Set(unchanged), new Set([1.5]));
+      // Four standard deviations of the binomial distribution.
+      for (const moved of [up.filter((value) => value !== 1), towardZero.filter((value) => value !== -1.5)])
+        assert.ok(Math.abs(moved.length - count / 10) < 4 * Math.sqrt(count * 0.09), String(moved.length));
+      await write(folder.path, weights, { dtype });
+      assert.deepEqual(await read(folder.path), exported);
+    });
+  }
+
+  it('keeps NaN, infinity and the sign of zero in trained weights', async () => {
+    await using folder = await temporary();
+    const special = [[Number.NaN, Infinity, -Infinity, 0, -0]];
+    await write(folder.path, special, { dtype: 'bfloat16' });
+    assert.deepEqual(await read(folder.path), special);
+  });
+
+  it('is merged in the dtype of text_config, except for frozen weights that need float32', async () => {
+    await using folder = await temporary();
+    const config = { model_type: 'qwen3_5', dtype: undefined, text_config: { dtype: 'bfloat16' } };
+    const weights = [[1.5, 3, 4], [Math.fround(Math.PI)]];
+    const model = modelOf(weights, { isFrozen: true, config });
+    await writeModel(folder.path, model, ['huggingface'], defaultStorage, { merge: true });
+    assert.deepEqual(await read(folder.path), weights.toReversed());
+    const header = await readFile(path.join(folder.path, 'model.safetensors'), 'latin1');
+    assert.match(header, /"w1":\{"dtype":"F32".*"w0":\{"dtype":"BF16"/);
   });
 
   it('has no index after an interruption, so that the shards of two models are never loaded together', async () => {

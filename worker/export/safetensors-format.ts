@@ -1,20 +1,32 @@
 import { safetensorsHeader } from '../checkpoint/format.ts';
-import { byteChunks, chunkBytes, totalBytes } from '../checkpoint/state-buffer.ts';
+import { byteChunks, chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import { toBfloat16 } from '../engine/xla/bfloat16.ts';
 import type { ModelFile } from '../model-files/layers-format.ts';
 import { type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
 import { StorageError } from '../storage/storage-error.ts';
+import { type HalfType, roundStochastically, roundToNearest } from './rounding.ts';
 
 export const exportDtypes = ['float32', 'bfloat16', 'float16'] as const;
-type Dtype = (typeof exportDtypes)[number];
+export type Dtype = (typeof exportDtypes)[number];
 const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as const;
 
 export interface SafetensorsOptions {
-  /** Defaults to float32. The others round to nearest, ties to even. */
+  /** Defaults to float32. */
   dtype?: Dtype | undefined;
   /** A larger tensor gets a shard of its own. The default of 5 GB is that of huggingface_hub. */
   maxShardBytes?: number;
+}
+
+export type ExportedTensor = ModelTensor & {
+  /** Trained weights are rounded stochastically, and others to nearest. See rounding.ts. */
+  isTrained?: boolean;
+  /** Takes precedence over that of the file. */
+  dtype?: Dtype;
+};
+
+function bytesOf(tensors: readonly ExportedTensor[], fileDtype: Dtype): number {
+  const bytes = tensors.map(({ shape, dtype = fileDtype }) => elementsOf(shape) * (dtype === 'float32' ? 4 : 2));
+  return bytes.reduce((sum, each) => sum + each, 0);
 }
 
 export const indexName = 'model.safetensors.index.json';
@@ -23,44 +35,50 @@ export const shardPattern = /^model-\d{5}-of-\d{5}\.safetensors$/;
 /** One safetensors file, which is streamed tensor by tensor. */
 export function safetensorsFile(
   name: string,
-  tensors: readonly ModelTensor[],
+  tensors: readonly ExportedTensor[],
   metadata: Readonly<Record<string, string>>,
   { dtype = 'float32' }: SafetensorsOptions = {},
 ): ModelFile {
-  const header = safetensorsHeader(tensors, metadata, storedTypes[dtype]);
+  // Tensors of float32 come first, so that all are aligned to the size of their elements.
+  const typed = tensors
+    .map((tensor) => ({ dtype, ...tensor }))
+    .toSorted((a, b) => Number(b.dtype === 'float32') - Number(a.dtype === 'float32'));
+  const header = safetensorsHeader(
+    typed.map((tensor) => ({ ...tensor, storedType: storedTypes[tensor.dtype] })),
+    metadata,
+  );
   async function* content() {
     yield header;
-    for (const tensor of tensors)
-      for await (const values of valuesOf(tensor))
-        yield* dtype === 'float32' ? byteChunks(values) : rounded(values, dtype, tensor.name);
+    for (const tensor of typed) {
+      if (tensor.dtype !== 'float32') yield* rounded(tensor, tensor.dtype);
+      else for await (const values of valuesOf(tensor)) yield* byteChunks(values);
+    }
   }
-  return { name, content, bytes: header.length + totalBytes(tensors) / (dtype === 'float32' ? 1 : 2) };
+  return { name, content, bytes: header.length + bytesOf(tensors, dtype) };
 }
 
 /** `model.safetensors` if the tensors fit one shard. Otherwise the shards of `save_pretrained`, then their index. */
 export function shardedSafetensors(
-  tensors: readonly ModelTensor[],
+  tensors: readonly ExportedTensor[],
   metadata: Readonly<Record<string, string>>,
   options: SafetensorsOptions = {},
 ): ModelFile[] {
   const { dtype = 'float32', maxShardBytes = 5e9 } = options;
-  const bytesOf = (some: readonly ModelTensor[]) =>
-    some.reduce((sum, { shape }) => sum + elementsOf(shape) * (dtype === 'float32' ? 4 : 2), 0);
-  const shards: ModelTensor[][] = [];
+  const shards: ExportedTensor[][] = [];
   let filledBytes = Infinity;
   for (const tensor of tensors) {
-    if (filledBytes + bytesOf([tensor]) > maxShardBytes) {
+    if (filledBytes + bytesOf([tensor], dtype) > maxShardBytes) {
       shards.push([]);
       filledBytes = 0;
     }
     shards[shards.length - 1]!.push(tensor);
-    filledBytes += bytesOf([tensor]);
+    filledBytes += bytesOf([tensor], dtype);
   }
   if (shards.length <= 1) return [safetensorsFile('model.safetensors', tensors, metadata, options)];
   const digits = (count: number) => String(count).padStart(5, '0');
   const nameOf = (at: number) => `model-${digits(at + 1)}-of-${digits(shards.length)}.safetensors`;
   const index = {
-    metadata: { total_size: bytesOf(tensors) },
+    metadata: { total_size: bytesOf(tensors, dtype) },
     weight_map: Object.fromEntries(shards.flatMap((shard, at) => shard.map(({ name }) => [name, nameOf(at)]))),
   };
   return [
@@ -69,12 +87,19 @@ export function shardedSafetensors(
   ];
 }
 
-function* rounded(values: Float32Array, dtype: 'bfloat16' | 'float16', name: string): Iterable<Uint8Array> {
-  for (let first = 0; first < values.length; first += chunkBytes / 4) {
-    const part = values.subarray(first, first + chunkBytes / 4);
-    const halves = dtype === 'bfloat16' ? toBfloat16(part) : new Float16Array(part);
-    if (dtype === 'float16' && (halves.includes(Infinity) || halves.includes(-Infinity)))
-      throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
-    yield new Uint8Array(halves.buffer);
+async function* rounded(tensor: ExportedTensor, dtype: HalfType): AsyncIterable<Uint8Array> {
+  const { name, isTrained } = tensor;
+  let first = 0;
+  for await (const values of valuesOf(tensor)) {
+    for (let at = 0; at < values.length; at += chunkBytes / 4) {
+      const part = values.subarray(at, at + chunkBytes / 4);
+      const halves = isTrained
+        ? roundStochastically(part, dtype, { tensor: name, first })
+        : roundToNearest(part, dtype);
+      if (dtype === 'float16' && new Float16Array(halves.buffer).some((value) => Math.abs(value) === Infinity))
+        throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
+      first += part.length;
+      yield new Uint8Array(halves.buffer);
+    }
   }
 }

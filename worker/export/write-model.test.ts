@@ -55,7 +55,7 @@ describe('an exported model', () => {
       return await readdir(folder);
     };
     const base = ['config.json', 'model.safetensors', 'tokenizer.json'];
-    const others = ['adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'link'];
+    const others = ['README.md', 'adapter_config.json', 'adapter_model.safetensors', 'base_config.json', 'link'];
     for (const name of base) await writeFile(path.join(folder, name), '');
     assert.deepEqual(await exportAdapter(path.join(folder, 'link')), [...others, ...base].sort());
     assert.deepEqual(await exportAdapter('owner/name'), others);

@@ -3,7 +3,7 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from '../model-files/layers-format.ts';
 import { dequantized } from '../model-files/quantized-weights.ts';
-import { copiedFiles } from '../program/pretrained.ts';
+import { copiedFiles, exportsAdapter } from '../program/pretrained.ts';
 import { joinLocation } from '../storage/location.ts';
 import { type Content, chunksOf, type Storage } from '../storage/storage.ts';
 import { StorageError, storageError } from '../storage/storage-error.ts';
@@ -14,6 +14,7 @@ import {
   huggingFaceFormat,
   isReplaced,
 } from './hugging-face.ts';
+import { modelCardName } from './model-card.ts';
 import { pageName, reportPage } from './page/page.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
@@ -30,6 +31,7 @@ export function trainedModel(layers: SavedModel, state: TrainingState, history?:
   return {
     layers,
     tensors: new Map([...(state.frozen ?? []), ...state.tensors].map((tensor) => [tensor.name, tensor])),
+    frozen: new Set(state.frozen?.map(({ name }) => name)),
     history,
   };
 }
@@ -89,13 +91,13 @@ export async function writeModel(
   const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
-  if (keepsBase && (options.merge || model.layers.pretrained?.adapterConfig === undefined))
+  if (keepsBase && (options.merge || !exportsAdapter(model.layers.pretrained!)))
     throw new StorageError('unusable', `${folder} holds the base model; choose another directory with --output`);
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
     (!keepsBase && replaces('huggingface') && isReplaced(name)) ||
-    (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
+    (!keepsBase && removesOtherFormats && [...copiedFiles, modelCardName].includes(name));
   const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
@@ -128,8 +130,10 @@ async function* counted(content: Content, report: (bytes: number) => void): Asyn
 }
 
 /** A model's weights as a safetensors file, without optimizer state. */
-export function weightsFile({ layers, tensors }: TrainedModel, options?: SafetensorsOptions): ModelFile {
-  const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
+export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?: SafetensorsOptions): ModelFile {
+  const weights = layers.weights
+    .flatMap(({ name }) => tensors.get(name) ?? [])
+    .map((tensor) => ({ ...tensor, isTrained: !frozen?.has(tensor.name) }));
   const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
   const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
   return safetensorsFile('model.safetensors', weights, metadata, options);

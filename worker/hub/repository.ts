@@ -20,6 +20,8 @@ export interface Repository {
   names: readonly string[];
   /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
   weightsBytes?: number;
+  /** Set if the folder was described by another thread, which may be the only one that can read the weights. */
+  weightsDigest?: string;
   /** Set if the Hub is unavailable, so that `names` has only the cached files. */
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
@@ -28,7 +30,7 @@ export interface Repository {
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
 
-const isWeights = (name: string) => name.endsWith('.safetensors');
+export const isWeights = (name: string) => name.endsWith('.safetensors');
 
 /** One connection to a CDN does not fill the link of a GPU node. */
 const maxConcurrentDownloads = 4;
@@ -41,7 +43,7 @@ export function maxBytesOf(name: string): number {
   return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
 }
 
-function checkSize(file: string, bytes: number): void {
+export function checkSize(file: string, bytes: number): void {
   const maxBytes = maxBytesOf(basename(file));
   if (bytes > maxBytes) throw invalid(`${file} is larger than ${formatBytes(maxBytes)}; check that it is a model's`);
 }
@@ -65,7 +67,9 @@ export async function openRepository(name: string, revision: string | undefined,
     return openFolder(resolve(name));
   }
   if (!/^\w[\w.-]*(\/\w[\w.-]*)?$/.test(name))
-    throw invalid(`${name} is not a model; give owner/name on the Hugging Face Hub, or the absolute path of a folder`);
+    throw invalid(
+      `${name} is not a model; give owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the absolute path of a folder`,
+    );
   if (revision !== undefined && !/^\w[\w.-]*(\/\w[\w.-]*)*$/.test(revision))
     throw invalid(`revision ${revision} is not a branch, tag or commit`);
   const open = (at: string, movedTo?: string) =>

@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import type { LayersModel, Tf } from '../engine/tf.ts';
 import { optionProblems } from '../program/options.ts';
-import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
+import { lineageOf, type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import { probability, size } from './architectures/architecture.ts';
-import { type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
+import { type InitialAdapter, type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { textBackbone } from './multimodal.ts';
@@ -23,11 +23,14 @@ export interface BuildOptions {
    * Default: the head of config.json.
    */
   labels?: readonly string[];
-  /** Freezes the model, except for a classification head, and adds LoRA adapters. Default: none. */
+  /**
+   * Freezes the model, except for a classification head, and adds LoRA adapters. If the model is an adapter, this
+   * continues it, and omitted settings are the adapter's. Default: none, so that such an adapter is merged.
+   */
   lora?: LoraConfig | undefined;
   /**
    * Keeps the frozen linear layers, except the output head, in 4-bit NormalFloat, as for QLoRA. Needs the XLA engine.
-   * Default: none.
+   * Default: none, or that of the adapter that is continued.
    */
   quantization?: 'nf4' | undefined;
   /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
@@ -62,18 +65,28 @@ export function fromConfig(config: Json): ModelBuilder {
   return { build: (tf, options) => buildModel(tf, parsed, { source: undefined, files: {} }, options) };
 }
 
+/** Where a model's weights and files come from. */
+export interface Origin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
+  adapter?: InitialAdapter | undefined;
+  /** The added tokens, and those that the adapter has trained. */
+  trainableTokens?: readonly number[];
+}
+
 /** Builds the layers without reading weights, which rank 0 later loads into its state buffer. */
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  origin: Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'files'>,
+  { adapter, trainableTokens = [], ...origin }: Origin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
   const { data: options } = buildOptions.safeParse(given);
   if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
   const { className, labels } = selectHead(config, options.labels);
-  const lora = options.lora && new LoraTargets(options.lora, architecture.loraTargets);
+  const continued = adapter && { ...adapter, dropout: options.lora?.dropout ?? adapter.dropout };
+  const lora = options.lora && new LoraTargets(continued ?? options.lora, architecture.loraTargets);
+  const mergedLora =
+    lora === undefined && adapter !== undefined ? new LoraTargets(adapter, architecture.loraTargets) : undefined;
   const { attentionDropout, maxDocuments, sequenceLength: length } = options;
   const sequenceLength = (maxLength: number) => {
     if (length !== undefined && length <= maxLength) return length;
@@ -86,6 +99,8 @@ export function buildModel(
   const nn = new Modules(tf, {
     initializerRange: settings.initializer_range,
     lora,
+    mergedLora,
+    trainableTokens,
     attentionDropout,
     positions,
     maxDocuments,
@@ -93,13 +108,17 @@ export function buildModel(
   const task = { sequenceLength, numLabels: labels?.length, backbone: multimodal ? textBackbone : 'model' };
   const { inputs, outputs } = architecture.build(nn, settings, task);
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
-  const problems = lora?.problems() ?? [];
+  const problems =
+    (adapter === undefined ? lora?.problems() : (lora ?? mergedLora)!.contradictions(options.lora ?? {})) ?? [];
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
   const classifier = nn.weights.findLast(({ role }) => role === 'head');
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
-  const weights = (options.quantization ? quantize(nn.weights, model) : nn.weights).map((each): WeightMapping => {
+  const isQloraAdapter = adapter !== undefined && lineageOf(config.json).quantization !== undefined;
+  const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
+  const matrices = quantizableShapes(nn.weights, model);
+  const weights = nn.weights.map((each): WeightMapping => {
     if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
@@ -108,6 +127,8 @@ export function buildModel(
       ...(each.role === 'saved' && { adapterKeys: each.keys }),
       ...(each.tiedTo !== undefined && { tiedTo: savedKey(each.tiedTo) }),
       ...(isNew && { role: 'newHead' }),
+      ...(isQuantized && matrices.has(each.name) && { quantized: matrices.get(each.name)! }),
+      ...(mergedLora && { isMerged: true, wasQuantized: isQloraAdapter && matrices.has(each.name) }),
     };
   });
   const described = { ...origin, weights, config: exportedConfig(config.json, className, labels) };
@@ -116,16 +137,14 @@ export function buildModel(
   return model;
 }
 
-/** Marks the weights that bitsandbytes quantizes in transformers. */
-function quantize(mappings: readonly WeightMapping[], model: LayersModel): WeightMapping[] {
+/** The shapes of the weights that bitsandbytes quantizes in transformers, by name. */
+function quantizableShapes(mappings: readonly WeightMapping[], model: LayersModel): Map<string, number[]> {
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
-  return mappings.map((mapping) => {
-    const { name, role } = mapping;
+  const quantizable = mappings.filter(({ name, role }) => {
     const isLinear = name.endsWith('kernel') && shapes.get(name)?.length === 2;
-    return isLinear && role === 'backbone' && !name.startsWith('lm_head/')
-      ? { ...mapping, quantized: shapes.get(name)! }
-      : mapping;
+    return isLinear && role === 'backbone' && !name.startsWith('lm_head/');
   });
+  return new Map(quantizable.map(({ name }) => [name, shapes.get(name)!]));
 }
 
 const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;
@@ -177,6 +196,7 @@ function adapterConfig(
 ): Json {
   const { options } = lora;
   const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(moduleOf));
+  const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
   return {
     peft_type: 'LORA',
     task_type: isCausal(className) ? 'CAUSAL_LM' : null,
@@ -187,6 +207,9 @@ function adapterConfig(
     lora_dropout: options.dropout,
     target_modules: lora.modulesThatAre('adapted'),
     modules_to_save: saved.size > 0 ? [...saved] : null,
+    ...(tokenRows.length > 0 && {
+      trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [moduleOf(each), each.tokenIds])),
+    }),
     fan_in_fan_out: config['model_type'] === 'gpt2',
   };
 }

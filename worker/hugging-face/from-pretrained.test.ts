@@ -52,7 +52,7 @@ describe('fromPretrained', function () {
     ['llama', { rope_parameters: { partial_rotary_factor: 0.5 } }, {}, /has no partial_rotary_factor/],
     ['bert', { architectures: ['BertForQuestionAnswering'] }, {}, /architecture BertForQuestionAnswering is not/],
     ['llama', { clip_qkv: 8, sliding_window: 4 }, {}, /clip_qkv in .* sliding_window in/],
-    ['llama', { rope_scaling: { type: 'dynamic', factor: 2 } }, {}, /rope_scaling: .*dynamic.* is not supported/],
+    ['llama', { rope_scaling: { type: 'dynamic', factor: 2 } }, {}, /rope_parameters: .*dynamic.* is not supported/],
     ['gpt2', { scale_attn_by_inverse_layer_idx: true }, {}, /scale_attn_by_inverse_layer_idx: true in config.json/],
     ['vit', { hidden_act: 'quick_gelu' }, {}, /hidden_act: "quick_gelu" in config.json is not supported/],
     ['llama3', { vocab_size: 30 }, {}, /the tokenizer has 32 tokens, but the embedding has only 30/],
@@ -193,11 +193,11 @@ describe('fromConfig', () => {
     fromConfig({ model_type: 'gemma3', text_config: gemma, vision_config: {}, eos_token_id: [1, 106] });
   });
 
-  it('says to merge a LoRA adapter that is given as the model', async () => {
+  it('says what the config of an adapter lacks', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'hayate-adapter-'));
     try {
       writeFileSync(join(folder, 'adapter_config.json'), '{}');
-      await assert.rejects(fromPretrained(folder), /is a LoRA adapter.*hayate export --merge/);
+      await assert.rejects(fromPretrained(folder), /base_model_name_or_path: undefined in adapter_config.json/);
     } finally {
       rmSync(folder, { recursive: true });
     }

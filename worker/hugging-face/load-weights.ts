@@ -3,13 +3,17 @@ import { type ElementRange, overlap } from '../checkpoint/shards.ts';
 import { allTensors, type StateLayout, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
-import { type DownloadProgress, maxBytesOf, openRepository, type Repository } from '../hub/repository.ts';
+import { type DownloadProgress, maxBytesOf, type Repository } from '../hub/repository.ts';
 import { readConfined } from '../io/local-files.ts';
 import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
-import type { PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
+import { selectRows, withMeanRows } from '../model-files/weight-edits.ts';
+import type { ModelLocation, PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
+import { AdapterWeights } from './adapter-weights.ts';
+import { architectures } from './architectures/architecture.ts';
 import { isCausal, modelError, parseJson, quantizedError } from './config.ts';
+import { openModelFiles } from './model-source.ts';
 import { isTextWeight, multimodalModels, textBackbone, textConfig } from './multimodal.ts';
 
 /** Constants that older versions of transformers saved with the weights. */
@@ -18,14 +22,20 @@ const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_track
 /** The scales of FP8, GPTQ, AWQ, bitsandbytes and compressed-tensors. The values beside them are not even read. */
 const quantizationScales = /\.(weight_scale(_inv)?|scales|absmax|quant_map|SCB)$/;
 
+export const weightsFiles = {
+  model: ['model.safetensors', 'model.safetensors.index.json'],
+  adapter: ['adapter_model.safetensors'],
+};
+type WeightsKind = keyof typeof weightsFiles;
+
 /** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
-export function weightsFileOf({ source, names, unavailable }: Repository): string {
-  const found = ['model.safetensors', 'model.safetensors.index.json'].find((name) => names.includes(name));
+export function weightsFileOf({ source, names, unavailable }: Repository, kind: WeightsKind = 'model'): string {
+  const found = weightsFiles[kind].find((name) => names.includes(name));
   if (found !== undefined) return found;
   const pickle = names.find((name) => /\.(bin|pt|pth|ckpt)$/.test(name));
   const problem =
     pickle === undefined
-      ? 'it has no model.safetensors'
+      ? `it has no ${weightsFiles[kind][0]}`
       : `its weights are only in a pickle file (${pickle}), which can run arbitrary code when loaded`;
   throw unavailable ?? modelError(source.name, `${problem}; convert the model with save_pretrained of transformers`);
 }
@@ -57,11 +67,12 @@ export function checkDeclaredSize(
 
 /** Downloads the files of the weights unless they are cached, and returns their paths. */
 export async function fetchWeights(
-  { name, commit }: PretrainedSource,
+  { name, commit }: ModelLocation,
   onProgress?: (progress: DownloadProgress) => void,
+  kind: WeightsKind = 'model',
 ): Promise<string[]> {
-  const repository = await openRepository(name, commit, process.env);
-  const file = weightsFileOf(repository);
+  const repository = await openModelFiles(name, commit);
+  const file = weightsFileOf(repository, kind);
   let shards = [file];
   if (file.endsWith('.json')) {
     const [path] = (await repository.fetch([file])) as [string];
@@ -75,10 +86,29 @@ export async function fetchWeights(
 
 /** Opens the weights without reading values. */
 export async function openStateDict(
-  source: PretrainedSource,
+  source: ModelLocation,
   onDownload?: (progress: DownloadProgress) => void,
 ): Promise<StreamedTensor[]> {
   return await readShards(await fetchWeights(source, onDownload), (path) => readWeights(path, '/'));
+}
+
+/** Opens the adapter that the model starts from, if it has one. */
+export async function openAdapter({ source, config }: PretrainedInfo): Promise<AdapterWeights | undefined> {
+  if (source?.adapter === undefined) return undefined;
+  const [path] = (await fetchWeights(source.adapter, undefined, 'adapter')) as [string];
+  const multimodal = multimodalModels.get(config['model_type']);
+  const savedKey = (name: string) => {
+    if (multimodal === undefined) return architectures.get(config['model_type'])?.savedKey?.(name) ?? name;
+    // The adapter may have been trained on the text model alone.
+    return multimodal.savedKey(name.replace(/^model\.(?=layers|embed_tokens|norm)/, `${textBackbone}.`));
+  };
+  return new AdapterWeights(source.adapter, await readWeights(path, '/'), savedKey);
+}
+
+/** The file of an adapter that lies beside a whole model, and is therefore not loaded. */
+export async function unusedAdapter({ name, commit, adapter }: PretrainedSource): Promise<string[]> {
+  const { names } = await openModelFiles(name, commit);
+  return adapter?.name === name ? [] : weightsFiles.adapter.filter((file) => names.includes(file));
 }
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */
@@ -97,8 +127,9 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 export async function matchStateDict(
   modelName: string,
   layout: StateLayout,
-  { weights: mappings, config }: Pick<PretrainedInfo, 'weights' | 'config'>,
+  { weights: mappings, config, growsEmbeddings }: Pick<PretrainedInfo, 'weights' | 'config' | 'growsEmbeddings'>,
   whole: readonly StreamedTensor[],
+  adapter?: AdapterWeights,
 ): Promise<WeightMatch> {
   if (whole.some(({ name }) => quantizationScales.test(name))) throw quantizedError(modelName);
   const multimodal = multimodalModels.get(config['model_type']);
@@ -119,23 +150,45 @@ export async function matchStateDict(
   // Starts with the weights that the program added.
   const missing = withoutSlots(allTensors(layout)).flatMap(({ name }) => (mapped.has(name) ? [] : [name]));
   const problems: string[] = [];
+  const vocabSize = textConfig(config)['vocab_size'];
+  /** The initial values of an entry of the state dict, after the changes of added tokens and of the adapter. */
+  const initialValues = (mapping: WeightMapping, key: string, rows: number | undefined) => {
+    const stored = find(mapping.tiedTo ?? key);
+    if (stored !== undefined) unused.delete(stored);
+    const grows = growsEmbeddings && stored !== undefined && rows === vocabSize && stored.shape[0]! < rows!;
+    const base = grows ? withMeanRows(stored, rows!) : stored;
+    return adapter === undefined ? base : adapter.apply(mapping, key, base);
+  };
+  const adapterValues = (mapping: WeightMapping) => {
+    if (mapping.tokenIds === undefined) return adapter?.matrix(mapping);
+    const table = initialValues(mapping, mapping.adapts!, Number(vocabSize));
+    return table && selectRows(table, mapping.tokenIds);
+  };
   for (const mapping of mappings) {
     const shape = shapes.get(mapping.name);
-    if (shape === undefined || mapping.role === 'adapter') continue;
+    const isNewAdapter = mapping.role === 'adapter' && mapping.tokenIds === undefined && adapter === undefined;
+    if (shape === undefined || isNewAdapter) continue;
+    const entries = stateDictEntries(mapping, shape);
+    const found = entries.map(({ name, shape: [rows] }) =>
+      mapping.role === 'adapter' ? adapterValues(mapping) : initialValues(mapping, name, rows),
+    );
+    const parts = found.filter((part) => part !== undefined);
     const keys = mapping.tiedTo === undefined ? mapping.keys : [mapping.tiedTo];
-    const parts = keys.flatMap((key) => find(key) ?? []);
-    for (const part of parts) unused.delete(part);
-    const mismatches = stateDictEntries({ ...mapping, keys }, shape).flatMap(({ name, shape: expected }) => {
-      const actual = find(name)?.shape.join(', ');
-      if (actual === undefined) return [name];
-      return actual === expected.join(', ') ? [] : [`${name} ([${expected.join(', ')}] here, [${actual}] in the file)`];
+    const mismatches = entries.flatMap(({ shape: expected }, at) => {
+      const actual = found[at]?.shape.join(', ');
+      if (actual === undefined) return [keys[at]!];
+      return actual === expected.join(', ')
+        ? []
+        : [`${keys[at]} ([${expected.join(', ')}] here, [${actual}] in the file)`];
     });
-    if (mismatches.length > 0) (isPretrained(mapping.role) ? problems : missing).push(...mismatches);
+    if (mismatches.length > 0)
+      (mapping.role === 'head' || mapping.role === 'newHead' ? missing : problems).push(...mismatches);
     else if (mapping.role === 'newHead') missing.push(...keys.map((key) => `${key} (the file's is for other labels)`));
     else sources.set(mapping.name, concatenated(mapping, shape, parts));
   }
   if (problems.length > 0)
     throw modelError(modelName, `config.json does not match the weights, which lack ${listNames(problems)}`);
+  adapter?.requireAllUsed();
   const expected = new Set(mappings.flatMap(({ keys, tiedTo }) => (tiedTo ? [] : keys.map(find))));
   const leftOver = [...unused].filter((tensor) => !expected.has(tensor));
   const embeddingKey = mappings[0]!.keys[0]!;
@@ -186,7 +239,7 @@ async function startEqually(a: StreamedTensor, b: StreamedTensor | undefined): P
 
 /** PyTorch's output axis is the first, so concatenating along it reads the parts in sequence. */
 function concatenated(
-  { name, layout }: WeightMapping,
+  { name, layout, keys, isMerged }: WeightMapping,
   shape: readonly number[],
   parts: StreamedTensor[],
 ): SourceTensor {
@@ -199,6 +252,7 @@ function concatenated(
     }
   }
   const [inputs = 1, outputs = 1] = shape.slice(-2);
-  const storedAs = JSON.stringify(parts.map((part) => part.name));
+  // A merged head that starts from a tied embedding gets an update of its own.
+  const storedAs = JSON.stringify([parts.map((part) => part.name), isMerged && keys]);
   return { name, shape, chunks, storedAs, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
 }

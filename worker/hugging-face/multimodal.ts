@@ -51,13 +51,3 @@ export function textConfig(json: Json): Json {
     tie_word_embeddings: json['tie_word_embeddings'] ?? text['tie_word_embeddings'] ?? multimodal.isTied,
   };
 }
-
-/** Settings of a multimodal model are replaced in `text_config`, and also outside of it if they are read there. */
-export function withOverrides(json: Json, overrides: Json = {}): Json {
-  if (!multimodalModels.has({ ...json, ...overrides }['model_type'])) return { ...json, ...overrides };
-  const entries = Object.entries(overrides).filter(([key]) => key !== 'text_config');
-  const outer = entries.filter(([key]) => key in json || /^(architectures|tie_word_embeddings)$/.test(key));
-  const inner = entries.filter(([key]) => !/^(architectures|model_type|vision_config)$/.test(key));
-  const text = { ...textOf(json), ...Object.fromEntries(inner), ...textOf(overrides) };
-  return { ...json, ...Object.fromEntries(outer), text_config: text };
-}

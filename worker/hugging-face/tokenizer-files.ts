@@ -1,16 +1,18 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { openFile } from '../data/shards/files.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
-import { openTokenizer, sourceOf } from '../data/text/tokenizer.ts';
-import type { TokenizerConfig } from '../data/text/tokenizer-config.ts';
-import { maxBytesOf, openRepository } from '../hub/repository.ts';
+import { maxTokenizerValues, openTokenizer, sourceOf } from '../data/text/tokenizer.ts';
+import { configured, type TokenizerConfig, type TokenizerJson } from '../data/text/tokenizer-config.ts';
+import { maxBytesOf } from '../hub/repository.ts';
 import { readAtMost } from '../io/http.ts';
+import { parseBoundedJson } from '../io/json.ts';
 import { readConfined } from '../io/local-files.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
+import { openModelFiles, storeFiles } from './model-source.ts';
 
 /** The paths of a model's files, by name. */
-type Paths = ReadonlyMap<string, string>;
+export type Paths = ReadonlyMap<string, string>;
 
 const templateFile = 'chat_template.jinja';
 const configFile = 'tokenizer_config.json';
@@ -21,6 +23,46 @@ const generationFile = 'generation_config.json';
 const read = (paths: Paths, file: string) => readConfined(paths.get(file)!, maxBytesOf(file));
 const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
+
+/**
+ * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. One that the
+ * chat template writes is special, so that it can end a turn.
+ * @returns the files with the tokens, and the ids of the tokens
+ */
+export async function withAddedTokens(
+  paths: Paths,
+  model: ParsedConfig,
+  tokens: readonly string[],
+  givenTemplate: string | undefined,
+): Promise<{ paths: Paths; ids: number[] }> {
+  const config = readJson(model.name, paths, configFile);
+  const template = givenTemplate ?? templateOf(paths, config) ?? '';
+  // Opening it checks the file.
+  const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
+  const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
+  const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
+  let nextId = tokenizer.vocabSize;
+  const idOf = (token: string) => {
+    try {
+      return tokenizer.tokenToId(token);
+    } catch {
+      return nextId++;
+    }
+  };
+  const ids = [...new Set(tokens)].map((content) => {
+    const id = idOf(content);
+    if (!added.some((each) => each.id === id)) added.push({ id, content, special: template.includes(content) });
+    return id;
+  });
+  const defaults = { single_word: false, lstrip: false, rstrip: false, normalized: false, special: false };
+  const complete = added.map((token) => ({ ...defaults, ...token })).toSorted((a, b) => a.id - b.id);
+  const changed = new Map([['tokenizer.json', JSON.stringify({ ...json, added_tokens: complete })]]);
+  if ('added_tokens_decoder' in config) {
+    const decoder = Object.fromEntries(complete.map(({ id, ...token }) => [id, token]));
+    changed.set(configFile, `${JSON.stringify({ ...config, added_tokens_decoder: decoder }, null, 2)}\n`);
+  }
+  return { paths: new Map([...paths, ...(await storeFiles(changed))]), ids };
+}
 
 /** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
 export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Promise<Tokenizer> {
@@ -33,7 +75,10 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
   if (needed > rows) {
     const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
-    throw modelError(name, `${problem}; call resize_token_embeddings of transformers, and save the model again`);
+    throw modelError(
+      name,
+      `${problem}; call resize_token_embeddings of transformers, and save the model again, or for an adapter set config: { vocab_size: ${tokenizer.vocabSize} }`,
+    );
   }
   const eosToken = tokenizer.specialTokens?.['eos_token'];
   const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
@@ -136,7 +181,7 @@ function templateOf(paths: Paths, { chat_template: given }: Json): string | unde
 export async function loadChatTemplate(location: string): Promise<string> {
   if (/\.(jinja2?|j2)($|\?)/.test(location))
     return String(await readAtMost(openFile(location).stream(), maxBytesOf(templateFile)));
-  const repository = await openRepository(location, undefined, process.env);
+  const repository = await openModelFiles(location);
   const names = [templateFile, configFile].filter((file) => repository.names.includes(file));
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at]!, path]));
   const template = templateOf(paths, readJson(location, paths, configFile));

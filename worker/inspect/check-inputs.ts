@@ -1,7 +1,8 @@
 import { isAbsolute } from 'node:path';
+import { jobIn } from '../checkpoint/earlier-model.ts';
 import { earlierJob } from '../checkpoint/jobs.ts';
 import type { CompiledTraining } from '../compile/build.ts';
-import { jobIn, matchPretrainedWeights, type WeightSourceContext } from '../compile/pretrained-weights.ts';
+import { matchPretrainedWeights, type WeightSourceContext } from '../compile/pretrained-weights.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSummary } from '../data/scope.ts';
@@ -77,11 +78,12 @@ async function checkWeights(
 ): Promise<InputCheck> {
   const source = initialWeightsSource(program, context.parameters, model);
   if (source === undefined) return { skipped };
-  if (source === model.pretrained?.source?.name && !isAbsolute(source))
-    return {
-      skipped,
-      initialWeights: [`rank 0 will load the weights of ${source} from the Hugging Face Hub or its cache`],
-    };
+  const pretrained = source === model.pretrained?.source?.name ? model.pretrained.source : undefined;
+  const onHub = [pretrained, pretrained?.adapter].flatMap((each) => (each?.commit === undefined ? [] : each.name));
+  if (onHub.length > 0) {
+    const message = `rank 0 will load the weights of ${onHub.join(' and ')} from the Hugging Face Hub or its cache`;
+    return { skipped, initialWeights: [message] };
+  }
   const name = jobIn(source);
   if (name !== undefined && isS3(places.checkpoints))
     return { skipped: [...skipped, `its weights were not checked: job ${name} is in S3`] };

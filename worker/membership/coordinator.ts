@@ -7,6 +7,7 @@ import {
   type ControlServer,
   ControlService,
   type ExecutableRequest,
+  type FolderRequest,
   type Gather,
   type Hello,
   type MetricSum,
@@ -44,6 +45,8 @@ export interface CoordinatorOptions {
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
   /** See `Member.pinRevision`. By default, every proposal is accepted. */
   pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
+  /** See `Member.describeFolder`. Must not reject. */
+  describeFolder?: ((name: string) => Promise<string>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
@@ -99,6 +102,7 @@ export class Coordinator {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
       fetchExecutable: (call) => void this.#fetchExecutable(call),
+      describeFolder: (call) => void this.#describeFolder(call),
       pinRevision: ({ request }, callback) =>
         void this.pinRevision(request).then((pinned) => callback(null, pinned), callback),
     };
@@ -268,6 +272,14 @@ export class Coordinator {
     if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
     const entry = (await this.#executables.promise).get(call.request.key);
     await stream(call, entry === undefined ? [] : [entry]);
+    call.end();
+  }
+
+  async #describeFolder(call: FetchCall<FolderRequest>): Promise<void> {
+    call.on('error', () => {});
+    const { describeFolder } = this.#options;
+    if (!this.#isOfAttempt(call.request.hello) || describeFolder === undefined) return refuse(call, 'models');
+    await stream(call, [Buffer.from(await describeFolder(call.request.name))]);
     call.end();
   }
 

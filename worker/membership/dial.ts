@@ -8,6 +8,7 @@ import {
   type Chunk,
   ControlClient,
   type ExecutableRequest,
+  type FolderRequest,
   type Hello,
   type Rejection,
   type Revision,
@@ -20,6 +21,7 @@ export interface Link {
   fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
   /** Empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
+  describeFolder: (request: FolderRequest) => Promise<Uint8Array>;
   pinRevision: (request: Revision) => Promise<Revision>;
   close: () => void;
 }
@@ -39,6 +41,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
     send: end.receive,
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
+    describeFolder: () => Promise.reject(new Error('rank 0 reads folders itself')),
     pinRevision: (request) => coordinator.pinRevision(request),
     close: () => end.lost('ended'),
   };
@@ -47,6 +50,9 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
 const connectMs = 5000;
 /** A serialized executable is a protocol buffer, which has this limit. */
 export const maxExecutableBytes = 2 ** 31;
+
+/** Above the sum of the limits of a model's small files, in base64. */
+const maxFolderBytes = 256 << 20;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */
 export function grpcLink(address: string, credentials: Credentials, owner: LinkOwner): Link {
@@ -74,6 +80,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     },
     fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
     fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
+    describeFolder: (request) => collect(client.describeFolder(request), 'model folder', maxFolderBytes),
     pinRevision: (request) =>
       new Promise((resolve, reject) =>
         client.pinRevision(request, (error, pinned) => (error ? reject(error) : resolve(pinned))),

@@ -57,6 +57,7 @@ describe('Member', () => {
         if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
       },
       fetchState: () => assert.fail('unexpected fetchState'),
+      describeFolder: () => assert.fail(),
       pinRevision: () => assert.fail(),
       fetchExecutable: () => assert.fail('unexpected fetchExecutable'),
       close: () => {},

@@ -125,6 +125,15 @@ export class Member {
     return (await this.orEnd(this.#link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
   }
 
+  /** Resolves to rank 0's description of a model's folder, as JSON. */
+  async describeFolder(name: string): Promise<string> {
+    if (this.#link === undefined) throw new Error('describeFolder before join');
+    const reading = this.#link.describeFolder({ hello: this.#options.hello, name }).catch(({ message }: Error) => {
+      throw new MembershipError('peerLost', `could not fetch the files of ${name} from rank 0: ${message}`, 0);
+    });
+    return new TextDecoder().decode(await this.orEnd(reading));
+  }
+
   /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     if (this.#link === undefined) throw new Error('fetchExecutable before join');

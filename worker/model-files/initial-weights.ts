@@ -28,6 +28,8 @@ export interface WeightMatch {
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
+  /** Names the source in messages, if it has a better name than its location. */
+  origin?: string;
   /** Set if an architecture names the layers, and not the user. */
   hasFixedNames?: true;
   /** Set for the weights of a job. `passedOver` says why they are not those of its last checkpoint. */
@@ -84,12 +86,12 @@ export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): b
 
 /** User-facing messages about the match. The first states how many weights were loaded from `source`. */
 export function matchMessages(fit: WeightMatch, source: string): string[] {
-  const { matched, missing, missingFrozen, unused, checkpoint } = fit;
+  const { matched, missing, missingFrozen, unused, checkpoint, origin = source } = fit;
   const total = matched.length + missing.length;
   const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
-    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(source)}`,
+    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(origin)}`,
     ...(checkpoint?.passedOver ? [`they are those of step ${checkpoint.step}, because ${checkpoint.passedOver}`] : []),
     ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
     ...(missingFrozen.length === 0

@@ -11,6 +11,8 @@ export interface TrainedModel {
   layers: SavedModel;
   /** Keyed by weight name. */
   tensors: ReadonlyMap<string, ModelTensor>;
+  /** The names of the weights that training has not changed. */
+  frozen?: ReadonlySet<string>;
   history?: History | undefined;
 }
 

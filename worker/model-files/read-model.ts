@@ -40,7 +40,8 @@ export async function readModel(file: string, storage: FileAccess): Promise<Chec
     const own = openTensors({ ...opened, path: file }, layout.value, storage);
     const stored = [...own.filter(({ name }) => names.has(name)), ...frozen.value];
     const tensors = new Map((await weightsOf(file, stored)).map((tensor) => [tensor.name, tensor]));
-    return { jobUid, step, model: { layers, tensors, history } };
+    const frozenNames = new Set(frozen.value.map(({ name }) => name));
+    return { jobUid, step, model: { layers, tensors, frozen: frozenNames, history } };
   });
   if ('reason' in result) throw unusable(file, result.reason);
   return result;

@@ -1,4 +1,5 @@
 import type { ElementRange } from '../checkpoint/shards.ts';
+import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 
 /** A tensor that stays in its file until it is read. */
@@ -45,4 +46,11 @@ export async function readTensor(source: SourceTensor, target: Float32Array, fir
   if (addend === undefined) return;
   at = 0;
   for await (const chunk of valuesOf(addend, range)) for (const value of chunk) (target[at++] as number) += value;
+}
+
+/** Reads all stored values of a tensor into memory. */
+export async function loadTensor(tensor: ModelTensor): Promise<Float32Array> {
+  const values = new Float32Array(elementsOf(tensor.shape));
+  await readTensor(tensor, values);
+  return values;
 }

@@ -10,6 +10,10 @@ import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-em
 import type * as registered from '../engine/tfjs/layers/register.ts';
 import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
 import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
+import type {
+  TrainableTokensEmbeddingOptions,
+  TrainableTokensHeadOptions,
+} from '../engine/tfjs/layers/trainable-tokens.ts';
 import { integer, matching, mustBe, optionProblems, options, select } from './options.ts';
 
 export type {
@@ -183,7 +187,8 @@ export function positionEmbedding(settings: PositionEmbeddingOptions = {}): Laye
  * };
  */
 export function tiedOutputHead(settings: TiedOutputHeadOptions): Layer {
-  const isEmbedding = (value: unknown) => (value as Partial<Layer> | undefined)?.getClassName?.() === 'Embedding';
+  const isEmbedding = (value: unknown) =>
+    /^(TrainableTokens)?Embedding$/.test((value as Partial<Layer> | undefined)?.getClassName?.() ?? '');
   const embedding = matching(isEmbedding, 'must be the layer that tf.layers.embedding returned');
   return create('tiedOutputHead', settings, { embedding, useBias: flag });
 }
@@ -209,6 +214,20 @@ export function classTokenPooling(settings: LayerOptions = {}): Layer {
   return create('classTokenPooling', settings, {});
 }
 
+/** @internal A frozen embedding with trained rows, for `addedTokens` with LoRA. */
+export function trainableTokensEmbedding(settings: TrainableTokensEmbeddingOptions): Layer {
+  return create('trainableTokensEmbedding', settings, {
+    ...trainableTokens,
+    inputDim: integer(1),
+    outputDim: integer(1),
+  });
+}
+
+/** @internal The same for an output head that is not tied. */
+export function trainableTokensHead(settings: TrainableTokensHeadOptions): Layer {
+  return create('trainableTokensHead', settings, { ...trainableTokens, vocabSize: integer(1) });
+}
+
 const flag = z.boolean(mustBe('true or false')).optional();
 const positive = z.number(mustBe('a positive number')).positive();
 const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional();
@@ -218,6 +237,7 @@ const initializer = matching(
   (value) => isObject(value) && 'apply' in value,
   mustBe('an initializer such as tf.initializers.heNormal({})'),
 ).optional();
+const trainableTokens = { tokenIds: z.array(integer(0)), initializer };
 const common = {
   name: z.string(mustBe('a string')).optional(),
   trainable: flag,

@@ -48,6 +48,16 @@ interface Schema {
   def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };
 }
 
+/** The parameters of the built-in programs by their names in PEFT, TRL and Axolotl, in lower case without `_`. */
+const otherNames = new Map([
+  ['r', 'rank'],
+  ['loraalpha', 'alpha'],
+  ['loradropout', 'dropout'],
+  ['maxlength', 'sequenceLength'],
+  ['specialtokens', 'addedTokens'],
+  ['tokens', 'addedTokens'],
+]);
+
 /** One message per unknown key at any depth, since the schema would drop them silently. */
 function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
   const { catchall, innerType = def.in, element } = def;
@@ -59,7 +69,8 @@ function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string):
   return Object.entries(given).flatMap(([key, value]) => {
     if (known.includes(key)) return unknownKeys(shape[key]!, value, `${path}.${key}`);
     if (catchall !== undefined) return [];
-    const suggestion = nearest(key, known);
+    const alias = otherNames.get(key.replaceAll('_', '').toLowerCase());
+    const suggestion = known.find((each) => each === alias) ?? nearest(key, known);
     const hint = suggestion === undefined ? `it has ${known.join(', ') || 'none'}` : `did you mean ${suggestion}?`;
     return [`${path}.${key}: the program has no such parameter; ${hint}`];
   });

@@ -17,6 +17,12 @@ export interface WeightMapping {
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
   /** For an adapter, the key of the weight that it updates. */
   adapts?: string;
+  /** For the adapter of trainable tokens, the rows of that weight which it replaces. */
+  tokenIds?: readonly number[];
+  /** Set if the weight starts with the update of the source's adapter added to it. */
+  isMerged?: boolean;
+  /** Set if that adapter was trained on this weight in NF4. */
+  wasQuantized?: boolean;
   /** The key to load instead, for an output head that is tied in the pretrained model but not in this one. */
   tiedTo?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
@@ -25,11 +31,53 @@ export interface WeightMapping {
   quantized?: readonly number[];
 }
 
-export interface PretrainedSource {
-  /** `owner/name` on the Hub, or the absolute path of a folder. */
+/** Where the files of a model or an adapter are. */
+export interface ModelLocation {
+  /** `owner/name` on the Hub, the absolute path of a folder, or an `s3://` URL. */
   name: string;
   /** Set for the Hub. */
   commit?: string | undefined;
+  /** Set if the folder is the export of this job, and was named as `job:NAME`. */
+  job?: string | undefined;
+}
+
+export interface AdapterSource extends ModelLocation {
+  rank: number;
+  alpha: number;
+  /** The tokens whose rows it has trained. */
+  tokenIds: readonly number[];
+}
+
+/** The weights that training starts from: a whole model, and perhaps a LoRA adapter for it. */
+export interface PretrainedSource extends ModelLocation {
+  adapter?: AdapterSource | undefined;
+}
+
+/** What an export records for the next stage, under {@link lineageKey} of its config. transformers ignores it. */
+export interface Lineage {
+  /** The model on the Hub that the first stage started from. */
+  base?: ModelLocation | undefined;
+  /** The dtype of the first stage's model. */
+  dtype?: unknown;
+  /** Set in an adapter that was trained with QLoRA. */
+  quantization?: 'nf4' | undefined;
+}
+
+export const lineageKey = '_hayate';
+
+export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage => config[lineageKey] ?? {};
+
+/** Whether the files are in the storage of jobs, from which transformers and PEFT cannot load them by name. */
+export const isInJobStorage = ({ name, job }: ModelLocation) => job !== undefined || name.startsWith('s3://');
+
+/** Whether the default export is a LoRA adapter. It is merged instead if PEFT could not find its base model. */
+export function exportsAdapter({ adapterConfig, source }: PretrainedInfo): boolean {
+  return adapterConfig !== undefined && !(source !== undefined && isInJobStorage(source));
+}
+
+/** The model on the Hub that this one is derived from, perhaps through earlier jobs. */
+export function hubBaseOf({ source, config }: PretrainedInfo): ModelLocation | undefined {
+  return source?.commit === undefined ? lineageOf(config).base : { name: source.name, commit: source.commit };
 }
 
 /** What is needed to load and export a Hugging Face model. Checkpoints store it, so an export needs no Hub. */
@@ -38,6 +86,8 @@ export interface PretrainedInfo {
   source: PretrainedSource | undefined;
   /** The size of the source's weight files, if it is known. */
   weightsBytes?: number | undefined;
+  /** Set if `vocab_size` may exceed the rows of the source's embeddings, because tokens were added. */
+  growsEmbeddings?: boolean;
   config: Readonly<Record<string, unknown>>;
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { ignoredSettings, type Warning } from '@hayate/crds/warnings.ts';
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
@@ -23,7 +23,7 @@ import type { SnapshotHolder } from './group/snapshot-holder.ts';
 import type { EarlyBuild } from './start/early-build.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './start/executables.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
-import { PretrainedFiles } from './state/initial-weights.ts';
+import { folderDescriber, PretrainedFiles } from './state/initial-weights.ts';
 import { gracePeriodMs, jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, openPinnedRevisions, trainingDigest } from './state/restore.ts';
 import { Saver } from './state/saver.ts';
@@ -70,6 +70,7 @@ class Attempt {
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   readonly #shardServices = new DisposableStack();
   readonly #pretrained: PretrainedFiles;
+  readonly #describeFolder: (name: string) => Promise<string>;
   /** Set on rank 0, and on all ranks if the state is sharded. */
   #saver: Saver | undefined;
   #shards: ShardGroup | undefined;
@@ -85,7 +86,8 @@ class Attempt {
     const { announcements, credentials } = retained;
     this.#context = context;
     this.#resources = resources;
-    if (config.rank === 0) this.#saver = openSaver(context, this.#failure, telemetry);
+    if (config.rank === 0 && !onlyEvaluates(config)) this.#saver = openSaver(context, this.#failure, telemetry);
+    this.#describeFolder = folderDescriber(context);
     this.#pretrained = new PretrainedFiles(context, (download) => {
       if (this.#failure.hasFailed) throw new Error('the attempt has ended');
       this.#onReport({ kind: 'progress', download });
@@ -100,6 +102,10 @@ class Attempt {
           : openPeerStore(this.#joined.promise, warn),
       pinRevision: (revision, commit) =>
         this.#failure.race(this.#joined.promise.then((member) => member.pinRevision(revision, commit))),
+      describeFolder: (name) =>
+        config.rank === 0
+          ? this.#describeFolder(name)
+          : this.#failure.race(this.#joined.promise.then((member) => member.describeFolder(name))),
       onReport: (report) => this.#onReport(report),
       flush: () => this.#saver?.flush(),
       onFailure: this.#failure.fail,
@@ -139,6 +145,7 @@ class Attempt {
         build.compute.sendValidationDecision({ isBest: result.isBest, stopReason });
       },
       pinRevision: (revision, commit) => this.#failure.race(pinRevision(revision, commit)),
+      describeFolder: this.#describeFolder,
       onEnd: this.#failure.fail,
     });
     this.#group = group;
@@ -188,6 +195,7 @@ class Attempt {
     const { telemetry, retained } = this.#resources;
     const attempt = { ...options, group, retained, onFailure: this.#failure.fail, probed: this.#probed };
     this.#shards = await openShardGroup(this.#context, attempt, buffer, this.#shardServices);
+    if (onlyEvaluates(this.#context.config)) return;
     this.#saver ??= openSaver(this.#context, this.#failure, telemetry, this.#shards.directory);
     this.#saver.setWriters(this.#shards);
   }

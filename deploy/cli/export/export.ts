@@ -8,6 +8,7 @@ import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
+import { exportsAdapter } from '@hayate/worker/program/pretrained.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
@@ -61,7 +62,8 @@ export async function exportModels(
       return exportModel(directory, model, format, options);
     });
     const { weights, pretrained } = model.layers;
-    const adapted = pretrained?.adapterConfig && (request.merge ? 'merged model' : 'LoRA adapter');
+    const isAdapter = !request.merge && pretrained !== undefined && exportsAdapter(pretrained);
+    const adapted = pretrained?.adapterConfig && (isAdapter ? 'LoRA adapter' : 'merged model');
     // The Hugging Face format splits fused weights, and omits those of a reference model.
     const isHuggingFace = pretrained !== undefined && (request.format ?? 'huggingface') === 'huggingface';
     const exported = isHuggingFace ? (adapted ?? 'model') : count(weights.length, 'weight');

@@ -28,7 +28,7 @@ interface PreTokenizer {
 
 /** Gemma 3, with 262,144 tokens, has 32 MiB and two million values. */
 const maxTokenizerBytes = 64 << 20;
-const maxTokenizerValues = 4_000_000;
+export const maxTokenizerValues = 4_000_000;
 const maxTokenId = 2 ** 22;
 const maxGrowth = 64;
 

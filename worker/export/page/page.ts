@@ -3,8 +3,10 @@ import type { History } from '../../checkpoint/history.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../format.ts';
 import type { TrainedModel } from '../../model-files/layers-format.ts';
+import { exportsAdapter } from '../../program/pretrained.ts';
 import { recordedSeconds } from '../../timeline/recorded-step.ts';
 import { exportProblem } from '../hugging-face.ts';
+import { publicRecipe } from '../model-card.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
 import { type DigitLayer, digitNetwork } from './digit-network.ts';
 import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
@@ -57,14 +59,10 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 `;
 }
 
-function recipeHtml({ recipe }: History, { layers: { pretrained } }: TrainedModel): string {
-  const { source, adapterConfig: adapter } = pretrained ?? {};
-  const [rank, alpha, dropout] = ['r', 'lora_alpha', 'lora_dropout'].map((key) => String(adapter?.[key]));
-  const rows = Object.entries({
-    ...(source && { 'base model': source.name + (source.commit === undefined ? '' : ` at commit ${source.commit}`) }),
-    ...(adapter && { adapter: `LoRA of rank ${rank}, with alpha ${alpha} and dropout ${dropout}` }),
-    ...recipe,
-  }).map(([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`);
+function recipeHtml(history: History, { layers: { pretrained } }: TrainedModel): string {
+  const rows = Object.entries(publicRecipe(pretrained, history)).map(
+    ([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`,
+  );
   return rows.length === 0
     ? ''
     : `<section class="recipe">\n<h2>Recipe</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
@@ -73,7 +71,7 @@ function recipeHtml({ recipe }: History, { layers: { pretrained } }: TrainedMode
 function filesHtml({ layers }: TrainedModel): string {
   if (exportProblem(layers) !== undefined)
     return '<code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>';
-  const library = layers.pretrained?.adapterConfig ? 'PEFT, or of transformers if it was merged' : 'transformers';
+  const library = exportsAdapter(layers.pretrained!) ? 'PEFT, or of transformers if it was merged' : 'transformers';
   return `load it with <code>from_pretrained</code> of ${library}`;
 }
 

@@ -1,18 +1,29 @@
+import { createContext, runInContext } from 'node:vm';
 import { z } from 'zod';
 
 export const loraConfig = z.strictObject({
   /** PEFT's `r`. Default: 8. */
-  rank: z.int().min(1).default(8),
+  rank: z.int().min(1).optional(),
   /** The update is scaled by `alpha / rank`. Default: `rank`. */
   alpha: z.number().positive().optional(),
   /** Dropout rate of the adapters' inputs. Default: 0. */
-  dropout: z.number().min(0).lt(1).default(0),
+  dropout: z.number().min(0).lt(1).optional(),
   /** Linear modules and embeddings, by name or by a suffix such as `q_proj`. Default: the queries and values. */
   targetModules: z.union([z.literal('all-linear'), z.array(z.string()).min(1)]).optional(),
   /** Modules that are trained in full, such as `embed_tokens` and `lm_head` for new tokens. Default: none. */
   modulesToSave: z.array(z.string()).optional(),
 });
 export type LoraConfig = z.input<typeof loraConfig>;
+
+/** The settings of an adapter that training starts from. */
+export interface InitialAdapter {
+  rank: number;
+  alpha: number;
+  dropout: number;
+  /** As in PEFT, a string other than `all-linear` is a regular expression for the whole name of a module. */
+  targetModules: string | string[] | undefined;
+  modulesToSave: string[];
+}
 
 /** An `attention` projection is part of a fused layer, and an `other` module has no adapter. */
 export type ModuleKind = 'linear' | 'attention' | 'embedding' | 'other';
@@ -22,23 +33,35 @@ type Treatment = 'frozen' | 'adapted' | 'saved';
 
 const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
 
-function isTarget(module: string, kind: ModuleKind, target: string): boolean {
+function isTarget(module: string, kind: ModuleKind, target: string | RegExp): boolean {
   if (kind === 'other') return false;
+  if (target instanceof RegExp) return matches(target, module);
   return target === 'all-linear' ? kind !== 'embedding' && module !== 'lm_head' : endsWith(module, target);
+}
+
+let sandbox: object | undefined;
+
+/** An adapter is untrusted, and a regular expression can take exponential time. */
+function matches(pattern: RegExp, module: string): boolean {
+  sandbox ??= createContext();
+  return (
+    runInContext('pattern.test(module)', Object.assign(sandbox, { pattern, module }), { timeout: 10_000 }) === true
+  );
 }
 
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
   readonly options: { rank: number; alpha: number; dropout: number };
-  readonly #targets: readonly string[];
+  readonly #targets: readonly (string | RegExp)[];
   readonly #modulesToSave: readonly string[];
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
   readonly #refusals: string[] = [];
 
-  constructor(config: z.output<typeof loraConfig>, defaultTargets: readonly string[] = ['q_proj', 'v_proj']) {
-    const { rank, alpha = rank, dropout, targetModules = defaultTargets, modulesToSave = [] } = config;
+  constructor(config: LoraConfig | InitialAdapter, defaultTargets: readonly string[] = ['q_proj', 'v_proj']) {
+    const { rank = 8, alpha = rank, dropout = 0, targetModules = defaultTargets, modulesToSave = [] } = config;
+    const isPattern = typeof targetModules === 'string' && targetModules !== 'all-linear';
     this.options = { rank, alpha, dropout };
-    this.#targets = [targetModules].flat();
+    this.#targets = isPattern ? [new RegExp(`^(?:${targetModules})$`)] : [targetModules].flat();
     this.#modulesToSave = modulesToSave;
   }
 
@@ -46,7 +69,8 @@ export class LoraTargets {
   select(module: string, kind: ModuleKind): Treatment {
     const isSaved = kind !== 'attention' && this.#modulesToSave.some((suffix) => endsWith(module, suffix));
     const isAdapted = this.#targets.some((target) => isTarget(module, kind, target));
-    const treatment = isSaved ? 'saved' : isAdapted ? 'adapted' : 'frozen';
+    const unsaved = isAdapted ? 'adapted' : 'frozen';
+    const treatment = isSaved ? 'saved' : unsaved;
     this.#modules.set(module, { kind, treatment });
     return treatment;
   }
@@ -59,6 +83,37 @@ export class LoraTargets {
     this.#refusals.push(problem);
   }
 
+  /** For the targets of an initial adapter, once the model is built: the settings of `given` that contradict them. */
+  contradictions(given: LoraConfig): string[] {
+    const selectedBy = (config: LoraConfig, treatment: Treatment) => {
+      const targets = new LoraTargets(config);
+      for (const [module, { kind }] of this.#modules) targets.select(module, kind);
+      return targets.modulesThatAre(treatment);
+    };
+    const shortNames = (modules: string[]) =>
+      [...new Set(modules.map((module) => module.replace(/^.*\./, '')))].join(', ');
+    const { rank, alpha, targetModules, modulesToSave } = given;
+    const saved = this.modulesThatAre('saved');
+    const adapted = this.modulesThatAre('adapted');
+    const differences = {
+      rank: rank !== undefined && rank !== this.options.rank && this.options.rank,
+      alpha: alpha !== undefined && alpha !== this.options.alpha && this.options.alpha,
+      targetModules:
+        targetModules !== undefined &&
+        selectedBy({ targetModules, modulesToSave: saved }, 'adapted').join() !== adapted.join() &&
+        `[${shortNames(adapted)}]`,
+      modulesToSave:
+        modulesToSave !== undefined &&
+        selectedBy({ modulesToSave }, 'saved').join() !== saved.join() &&
+        `[${shortNames(saved)}]`,
+    };
+    const advice = 'omit it to continue the adapter, or remove lora to merge it and train all weights';
+    const problems = Object.entries(differences)
+      .filter(([, own]) => own !== false)
+      .map(([setting, own]) => `lora.${setting} contradicts the adapter, which has ${own}; ${advice}`);
+    return [...problems, ...this.#refusals];
+  }
+
   /** Unlike PEFT, reports a name without a match even if others have one. */
   problems(): string[] {
     const namesExcept = (excluded: ModuleKind) => {
@@ -69,7 +124,7 @@ export class LoraTargets {
     return [
       ...this.#targets
         .filter((target) => ![...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target)))
-        .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
+        .map((target) => `the LoRA target ${String(target)} matches no module; the model has ${namesExcept('other')}`),
       ...this.#modulesToSave
         .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))
         .map((suffix) => `modulesToSave has ${suffix}, but only these can be saved: ${namesExcept('attention')}`),

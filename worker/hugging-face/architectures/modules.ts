@@ -15,6 +15,8 @@ import {
   rmsNormalization,
   type SymbolicTensor,
   tiedOutputHead,
+  trainableTokensEmbedding,
+  trainableTokensHead,
 } from '../../program/layers.ts';
 import type { WeightMapping } from '../../program/pretrained.ts';
 import type { LoraTargets, ModuleKind } from './lora-targets.ts';
@@ -53,6 +55,10 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
 interface ModuleOptions {
   initializerRange: number;
   lora: LoraTargets | undefined;
+  /** The targets of an adapter that is merged into the weights. */
+  mergedLora?: LoraTargets | undefined;
+  /** With LoRA, the tokens whose rows of the embedding and the output head are trained. */
+  trainableTokens?: readonly number[];
   /** Overrides config.json. */
   attentionDropout: number | undefined;
   /** The input `position_ids` of a packed model. */
@@ -88,6 +94,8 @@ export class Modules {
     this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
     if (useBias) this.#map(name, { bias: 'bias' }, 'same', role);
     const dense = { name, units, useBias, kernelInitializer: this.#initializer };
+    if (name === 'lm_head' && this.#trainsTokenRows(name, treatment))
+      return trainableTokensHead({ ...this.#tokenRows(name), vocabSize: units });
     if (treatment !== 'adapted') return this.tf.layers.dense({ ...dense, trainable });
     this.#mapAdapter(`${name}/`, name);
     return loraDense({ ...dense, ...this.#options.lora!.options });
@@ -106,9 +114,14 @@ export class Modules {
    */
   tiedHead(name: string, embedding: Layer, { useBias = false } = {}): Layer {
     const { lora } = this.#options;
-    const treatments = [lora?.select(embedding.name, 'embedding'), useBias ? undefined : lora?.select(name, 'linear')];
+    const targets = lora ?? this.#options.mergedLora;
+    const treatments = [
+      targets?.select(embedding.name, 'embedding'),
+      useBias ? undefined : targets?.select(name, 'linear'),
+    ];
     if (treatments.some((treatment) => treatment === 'adapted' || treatment === 'saved')) {
-      if (useBias) lora!.refuse(`LoRA cannot train ${embedding.name}, which is tied to ${name}; remove it from lora`);
+      if (useBias)
+        targets!.refuse(`LoRA cannot train ${embedding.name}, which is tied to ${name}; remove it from lora`);
       const head = this.linear(name, Number(embedding.getConfig()['inputDim']), { useBias: false });
       this.weights.find((each) => each.name === `${name}/kernel`)!.tiedTo = `${embedding.name}.weight`;
       return head;
@@ -163,7 +176,11 @@ export class Modules {
   /** `nn.Embedding`. */
   embedding(name: string, inputDim: number, outputDim: number): Layer {
     const { treatment, trainable, role } = this.#select(name, 'embedding');
+    // Every model creates the embedding of its tokens first.
+    const isOfTokens = this.weights.length === 0;
     this.#map(name, { embeddings: 'weight' }, 'same', role);
+    if (isOfTokens && this.#trainsTokenRows(name, treatment))
+      return trainableTokensEmbedding({ ...this.#tokenRows(name), inputDim, outputDim });
     const options = { name, inputDim, outputDim, embeddingsInitializer: this.#initializer };
     if (treatment !== 'adapted') return this.tf.layers.embedding({ ...options, trainable });
     this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
@@ -261,6 +278,24 @@ export class Modules {
   ): void {
     for (const [weight, key] of Object.entries(keys))
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
+  }
+
+  /** LoRA already trains all rows of a module that it adapts or saves. PEFT cannot combine the two ways. */
+  #trainsTokenRows(module: string, treatment: string | undefined): boolean {
+    const { lora, trainableTokens = [] } = this.#options;
+    if (lora === undefined || trainableTokens.length === 0) return false;
+    const isFrozen = treatment === 'frozen';
+    if (module === 'lm_head' && isFrozen !== this.weights.some(({ tokenIds }) => tokenIds !== undefined))
+      lora.refuse('with addedTokens, lora must name both the embedding and lm_head, or neither');
+    return isFrozen;
+  }
+
+  #tokenRows(module: string) {
+    const tokenIds = [...this.#options.trainableTokens!];
+    const keys = [`${module}.token_adapter.trainable_tokens_delta`];
+    const mapping = { keys, layout: 'same', role: 'adapter', adapts: `${module}.weight`, tokenIds } as const;
+    this.weights.push({ name: `${module}/token_rows`, ...mapping });
+    return { name: module, tokenIds, initializer: this.#initializer };
   }
 
   #mapAdapter(prefix: string, module: string, [a, b] = ['lora_A.weight', 'lora_B.weight']): void {

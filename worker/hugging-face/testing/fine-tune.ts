@@ -140,7 +140,7 @@ function batchOf(
   return { inputs: { input_ids: tokens(id), attention_mask, token_type_ids }, y };
 }
 
-async function logitsOf(training: CompiledTraining, state: TrainingState, feeds: Feeds, engine: Engine) {
+export async function logitsOf(training: CompiledTraining, state: TrainingState, feeds: Feeds, engine: Engine) {
   const { request, captured, data } = training;
   const marker: LossFunction = (tf, _y, logits) => tf.mean(tf.abs(logits));
   const program = { ...request.program, loss: marker };

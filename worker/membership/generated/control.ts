@@ -81,6 +81,14 @@ export interface Revision {
   readonly commit?: string | undefined;
 }
 
+export interface FolderRequest {
+  readonly hello:
+    | Hello
+    | undefined;
+  /** job:NAME, an s3:// URL or an absolute path */
+  readonly name: string;
+}
+
 export interface SnapshotRequest {
   readonly attempt: number;
 }
@@ -806,6 +814,63 @@ export const Revision: MessageFns<Revision> = {
             }
 
             message.commit = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseFolderRequest(): FolderRequest {
+  return { hello: undefined, name: "" };
+}
+
+export const FolderRequest: MessageFns<FolderRequest> = {
+  encode(message: FolderRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hello !== undefined) {
+      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+    }
+    if (message.name !== "") {
+      writer.uint32(18).string(message.name);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FolderRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFolderRequest() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hello = Hello.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.name = reader.string();
             continue;
           }
         }
@@ -3203,6 +3268,16 @@ export const ControlService = {
     responseSerialize: (value: Revision): Buffer => Buffer.from(Revision.encode(value).finish()),
     responseDeserialize: (value: Buffer): Revision => Revision.decode(value),
   },
+  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
+  describeFolder: {
+    path: "/hayate.membership.v1.Control/DescribeFolder" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: FolderRequest): Buffer => Buffer.from(FolderRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FolderRequest => FolderRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
@@ -3220,6 +3295,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   fetchExecutable: handleServerStreamingCall<ExecutableRequest, Chunk>;
   /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
   pinRevision: handleUnaryCall<Revision, Revision>;
+  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
+  describeFolder: handleServerStreamingCall<FolderRequest, Chunk>;
 }
 
 export interface ControlClient extends Client {
@@ -3256,6 +3333,13 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Revision) => void,
   ): ClientUnaryCall;
+  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
+  describeFolder(request: FolderRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  describeFolder(
+    request: FolderRequest,
+    metadata?: Metadata,
+    options?: Partial<CallOptions>,
+  ): ClientReadableStream<Chunk>;
 }
 
 export const ControlClient = makeGenericClientConstructor(

@@ -1,4 +1,5 @@
 import { Worker } from 'node:worker_threads';
+import { answeringQuestions, type Rank0Questions } from '../../hub/rank0.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { withLocation } from '../../program/error-location.ts';
 import { textOf } from '../../program/program-error.ts';
@@ -21,9 +22,10 @@ export class CallbackRunner {
   #outcome: Outcome | undefined;
 
   /** @param onProblem called with a user-facing message, once for each of the first distinct problems */
-  constructor(request: CallbackRequest, onProblem: (message: string) => void) {
+  constructor(request: CallbackRequest, onProblem: (message: string) => void, answers: Partial<Rank0Questions> = {}) {
     this.#onProblem = onProblem;
-    this.#thread = new Worker(new URL('./thread.ts', import.meta.url), { name: 'callbacks', workerData: request });
+    const start = () => new Worker(new URL('./thread.ts', import.meta.url), { name: 'callbacks', workerData: request });
+    this.#thread = answeringQuestions(answers, start);
     this.#thread.on('message', ({ problem }: Returned) => {
       if (problem !== undefined) this.#warn(`the callback ${problem}; training continues`);
       if (this.#state === 'lastCall') this.#stop();

@@ -3,7 +3,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
-import { type PinRevision, withPinnedRevisions } from '../../hub/revisions.ts';
+import { answeringQuestions, type Rank0Questions } from '../../hub/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import { textOf } from '../../program/program-error.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
@@ -20,11 +20,10 @@ type Response = Extract<FromCompute, { kind: 'built' | 'connected' | 'initialize
 /** Events that the compute thread emits during compilation and training. */
 export type Report = Exclude<FromCompute, Response | { kind: 'failed' | 'storeRequest' }>;
 
-export interface ComputeHandlers {
+/** A question without a handler is answered by each thread on its own. */
+export interface ComputeHandlers extends Partial<Rank0Questions> {
   /** If omitted, the thread compiles every executable. */
   store?: ExecutableStore;
-  /** If omitted, each thread resolves Hub revisions on its own. */
-  pinRevision?: PinRevision;
   onReport: (report: Report) => void;
   /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
   flush?: () => Promise<void> | undefined;
@@ -47,8 +46,7 @@ export class ComputeLink {
   /** @param entry module of the compute thread */
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
-    const { pinRevision = async (_, proposed) => proposed } = handlers;
-    this.#thread = withPinnedRevisions(pinRevision, () => new Worker(entry, { name: 'compute' }));
+    this.#thread = answeringQuestions(handlers, () => new Worker(entry, { name: 'compute' }));
     this.#thread.on('message', (message: FromCompute) => this.#onMessage(unpackMessage(message)));
     this.#thread.on('error', (error) => this.#crashed(error));
     this.#thread.on('exit', (code) => this.#exited(code));

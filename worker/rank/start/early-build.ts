@@ -21,6 +21,7 @@ export class EarlyBuild {
         promise.then(({ store }) => store),
       ),
       pinRevision: async (revision, proposed) => await (await promise).pinRevision(revision, proposed),
+      describeFolder: async (name) => await (await promise).describeFolder(name),
       onReport: (report) => deliver(({ onReport }) => onReport(report)),
       onFailure: (error) => deliver(({ onFailure }) => onFailure(error)),
       flush: () => this.#handlers?.flush?.(),

@@ -59,11 +59,12 @@ describe('the files of a model on the Hub', () => {
     assert.deepEqual(downloaded(), []);
     await prefetch(0);
     const names = downloaded();
-    assert.deepEqual([(await (await prefetch(0)).fetch()).sort(), downloaded(), names.length], [names, names, 2]);
-    assert.equal(peer.canShareReading(names, stateOf('w')), true);
-    assert.equal(peer.canShareReading(names, stateOf('adapter')), false);
+    const files = await (await prefetch(0)).fetch();
+    assert.deepEqual([files.map(({ name }) => name).sort(), downloaded(), names.length], [names, names, 2]);
+    assert.equal(peer.canShareReading(files, stateOf('w')), true);
+    assert.equal(peer.canShareReading(files, stateOf('adapter')), false);
     process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
-    assert.equal(peer.canShareReading(names, stateOf('w')), false);
+    assert.equal(peer.canShareReading(files, stateOf('w')), false);
   });
 
   it('are not downloaded by a job that resumes, until it asks for them', async () => {
@@ -73,7 +74,7 @@ describe('the files of a model on the Hub', () => {
     writeFileSync(`${attempt}/${checkpointName(5)}`, '');
     const files = await prefetch(0);
     assert.deepEqual(downloaded(), []);
-    assert.deepEqual((await files.fetch()).sort(), downloaded());
+    assert.deepEqual((await files.fetch()).map(({ name }) => name).sort(), downloaded());
   });
 
   it('fail the attempt if their checksum is wrong', async () => {

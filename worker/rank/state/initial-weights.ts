@@ -1,17 +1,21 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, resolve } from 'node:path';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import { jobIn } from '../../checkpoint/earlier-model.ts';
 import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, hasShardedWeights } from '../../checkpoint/state-buffer.ts';
-import { jobIn } from '../../compile/pretrained-weights.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { failureOf } from '../../errors/classify.ts';
 import { HubCache } from '../../hub/cache.ts';
 import type { DownloadProgress } from '../../hub/repository.ts';
 import { fetchWeights } from '../../hugging-face/load-weights.ts';
+import { describeFolder } from '../../hugging-face/model-source.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
+import type { ModelLocation } from '../../program/pretrained.ts';
+import { isS3 } from '../../storage/location.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { PretrainedWeights } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
@@ -25,6 +29,18 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
 
+/** Rank 0's answers about model folders. Each is read once, so that all ranks and threads see the same files. */
+export function folderDescriber(context: Pick<Context, 'config' | 'environment'>): (name: string) => Promise<string> {
+  const { config } = context;
+  const request = { directory: checkpointDirectory(context), job: config.job, exportsModel: !onlyEvaluates(config) };
+  const answers = new Map<string, Promise<string>>();
+  return (name) => {
+    const answer = answers.get(name) ?? describeFolder(name, request).then((folder) => JSON.stringify(folder));
+    answers.set(name, answer);
+    return answer;
+  };
+}
+
 /**
  * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does
  * so on the main thread, while the compute thread plans and compiles.
@@ -33,7 +49,7 @@ export class PretrainedFiles {
   readonly #context: Context;
   readonly #onProgress: (progress: DownloadProgress) => void;
   #weights: PretrainedWeights | undefined;
-  #paths: Promise<string[]> | undefined;
+  #files: Promise<CachedFile[][]> | undefined;
 
   /** @param onProgress may throw to cancel the download */
   constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
@@ -45,27 +61,46 @@ export class PretrainedFiles {
   async prefetch(weights: PretrainedWeights): Promise<void> {
     const { rank, job, checkpoint } = this.#context.config;
     this.#weights = weights;
-    if (rank > 0 || checkpoint.resumeFrom !== undefined || weights.source.commit === undefined) return;
+    if (rank > 0 || checkpoint.resumeFrom !== undefined || this.#onHub.length === 0) return;
     const own = { directory: checkpointDirectory(this.#context), jobUid: job.uid };
     if ((await listCheckpoints(own, jobStorage(this.#context))).length === 0) await this.fetch();
   }
 
-  /** On rank 0: resolves to the names of the files from the Hub, once they are in its cache. Throws WorkerError. */
-  async fetch(): Promise<string[]> {
-    if (this.#weights?.source.commit === undefined) return [];
-    this.#paths ??= fetchWeights(this.#weights.source, this.#onProgress).catch((cause: unknown) => {
+  /** On rank 0: resolves once the files from the Hub are in its cache. Throws WorkerError. */
+  async fetch(): Promise<CachedFile[]> {
+    const fetchAll = async (location: ModelLocation) => {
+      const kind = location === this.#weights?.source.adapter ? 'adapter' : 'model';
+      const paths = await fetchWeights(location, this.#onProgress, kind);
+      return paths.map((path) => ({ repository: location.name, commit: location.commit!, name: basename(path) }));
+    };
+    this.#files ??= Array.fromAsync(this.#onHub, fetchAll).catch((cause: unknown) => {
       throw new WorkerError(failureOf(cause, undefined), { cause });
     });
-    return (await this.#paths).map((path) => basename(path));
+    return (await this.#files).flat();
   }
 
-  /** False if this rank's cache lacks one of `files`, or if they have no weight that is sharded, as with LoRA. */
-  canShareReading(files: readonly string[], state: TrainingState): boolean {
+  /** False if this rank cannot read one of the files, or if they have no weight that is sharded, as with LoRA. */
+  canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;
-    const isCached = (file: string) => new HubCache(source.name, process.env).find(source.commit!, file) !== undefined;
-    return sharded(allTensors(state)).some(({ name }) => names.has(name)) && files.every(isCached);
+    const isCached = ({ repository, commit, name }: CachedFile) =>
+      new HubCache(repository, process.env).find(commit, name) !== undefined;
+    const { adapter } = source;
+    const reachesAdapter =
+      adapter === undefined || adapter.commit !== undefined || isS3(adapter.name) || existsSync(adapter.name);
+    return sharded(allTensors(state)).some(({ name }) => names.has(name)) && files.every(isCached) && reachesAdapter;
   }
+
+  get #onHub(): ModelLocation[] {
+    const { source } = this.#weights ?? {};
+    return [source, source?.adapter].flatMap((location) => (location?.commit === undefined ? [] : [location]));
+  }
+}
+
+interface CachedFile {
+  repository: string;
+  commit: string;
+  name: string;
 }
 
 /**

@@ -1,5 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
+import { modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
@@ -235,8 +236,8 @@ export class Saver {
     }
   }
 
-  #modelPath({ namespace, name }: JobName): string {
-    return joinLocation(this.#options.directory, 'models', namespace, name);
+  #modelPath(job: JobName): string {
+    return modelDirectory(this.#options.directory, job);
   }
 
   async #run(): Promise<void> {

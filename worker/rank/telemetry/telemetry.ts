@@ -32,6 +32,7 @@ import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
+import { folderDescriber } from '../state/initial-weights.ts';
 import { jobStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
@@ -244,10 +245,12 @@ export class Telemetry {
     const { name, namespace, uid } = config.job;
     const context = { parameters, job: { name, namespace, uid } };
     const directory = programDirectory(process.env, process.cwd());
-    return new CallbackRunner({ program, directory, seed, context }, (message) => {
+    const onProblem = (message: string) => {
       log.warn(message);
       this.recordWarning({ reason: 'CallbackFailed', message });
-    });
+    };
+    const answers = { describeFolder: folderDescriber(this.#context) };
+    return new CallbackRunner({ program, directory, seed, context }, onProblem, answers);
   }
 
   #openBoard(step: number): TensorBoardRun {

@@ -9,6 +9,7 @@ import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
 import { SwiGlu } from './swi-glu.ts';
 import { TiedOutputHead } from './tied-output-head.ts';
+import { TrainableTokensEmbedding, TrainableTokensHead } from './trainable-tokens.ts';
 
 export const layerClasses = {
   classToken: ClassToken,
@@ -21,6 +22,8 @@ export const layerClasses = {
   rmsNormalization: RmsNormalization,
   swiGlu: SwiGlu,
   tiedOutputHead: TiedOutputHead,
+  trainableTokensEmbedding: TrainableTokensEmbedding,
+  trainableTokensHead: TrainableTokensHead,
 };
 
 for (const layerClass of Object.values(layerClasses))

@@ -1,6 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { LayersModel, type LayerVariable, layers, type Shape, SymbolicTensor } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
+import { TrainableTokensEmbedding, withTokenLogits } from './trainable-tokens.ts';
 
 export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOptions {
   /** A `tf.layers.embedding` that the head's input is computed from. */
@@ -12,11 +13,11 @@ export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOp
 /** The embedding layer owns the table. A saved head has only that layer's name, and finds it among its ancestors. */
 export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
   static readonly className = 'TiedOutputHead';
-  private table!: LayerVariable;
+  private embedding!: layers.Layer;
   private bias: LayerVariable | undefined;
 
   override apply(...[inputs, options]: Parameters<layers.Layer['apply']>): ReturnType<layers.Layer['apply']> {
-    this.table ??= this.findTable([inputs].flat()[0]);
+    this.embedding ??= this.findEmbedding([inputs].flat()[0]);
     return super.apply(inputs, options);
   }
 
@@ -38,18 +39,26 @@ export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name
   }
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
-    const logits = tf.matMul(tf.reshape(x, [-1, x.shape.at(-1) as number]), this.table.read(), false, true);
+    const { embedding } = this;
+    const flat = tf.reshape(x, [-1, x.shape.at(-1) as number]);
+    let logits = tf.matMul(flat, this.table.read(), false, true);
+    if (embedding instanceof TrainableTokensEmbedding)
+      logits = withTokenLogits(logits, flat, embedding.rows.read(), embedding.tokenIds);
     return tf.reshape(this.bias ? tf.add(logits, this.bias.read()) : logits, [...x.shape.slice(0, -1), -1]);
   }
 
-  private findTable(input: unknown): LayerVariable {
+  private get table(): LayerVariable {
+    return this.embedding.weights.find(({ originalName }) => originalName.endsWith('/embeddings'))!;
+  }
+
+  private findEmbedding(input: unknown): layers.Layer {
     const { embedding } = this.options;
     const [found, ...others] = ancestorsOf(input).filter(({ name }) => name === embedding.name);
     if (others.length > 0)
       throw new TypeError(`${this.name}: several layers are named ${embedding.name}; give the embedding a unique name`);
     if (found === undefined || (embedding instanceof layers.Layer && found !== embedding))
       throw new TypeError(`${this.name} must follow its embedding ${embedding.name}, in the same or an outer model`);
-    return found.weights[0] as LayerVariable;
+    return found;
   }
 }
 

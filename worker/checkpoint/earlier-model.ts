@@ -1,0 +1,79 @@
+import { joinLocation } from '../storage/location.ts';
+import type { Storage } from '../storage/storage.ts';
+import { modifiedMs } from './file.ts';
+import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoints } from './job-directory.ts';
+import { type JobFile, listJobs, missingJobMessage } from './jobs.ts';
+import { readFinalReport } from './result.ts';
+
+/** The name in `job:NAME`, or undefined if `source` is a path or URL. */
+export function jobIn(source: string): string | undefined {
+  return /^job:(.+)$/.exec(source)?.[1];
+}
+
+/** Where a job exports its model. A later job of the same name replaces it. */
+export function modelDirectory(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
+  return joinLocation(directory, 'models', namespace, name);
+}
+
+/** The job that starts from an earlier one. */
+export interface EarlierModelRequest {
+  /** Its checkpoint.directory. */
+  directory: string;
+  job: JobFile;
+  /** False if it only evaluates. */
+  exportsModel: boolean;
+}
+
+export type EarlierModel = { location: string } | { problem: string; kind: 'invalid' | 'missing' };
+
+/**
+ * Finds the model that the latest job named `name` has exported. That job must have finished, since the folder
+ * otherwise holds no model, a partial one, or that of an older job of the same name.
+ * @throws StorageError
+ */
+export async function finishedModel(
+  name: string,
+  { directory, job, exportsModel }: EarlierModelRequest,
+  storage: Storage,
+): Promise<EarlierModel> {
+  if (!/^[a-z0-9][a-z0-9.-]*$/.test(name)) {
+    const problem = `it must name a job of namespace ${job.namespace}`;
+    return { kind: 'invalid', problem: `${problem}; for a job of another namespace, give the folder of its model` };
+  }
+  if (name === job.name && exportsModel)
+    return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
+  const location = modelDirectory(directory, { ...job, name });
+  // A job that has trained on the model must not fail because the earlier job is being repeated.
+  if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
+
+  const latest = await latestStarted(directory, { ...job, name }, storage);
+  if (latest === undefined) return { kind: 'missing', problem: missingJobMessage(directory, { ...job, name }) };
+  const place = { directory, jobUid: latest.uid };
+  const reports = await Array.fromAsync(await listAttempts(place, storage), (attempt) =>
+    readFinalReport(attemptDirectory({ ...place, attempt }), storage),
+  );
+  const report = reports.find((each) => each !== undefined);
+  if (report?.model !== undefined) return { location };
+  if (report !== undefined) {
+    const advice = `run hayate export ${name}, and set model to its folder`;
+    return { kind: 'missing', problem: `job ${name} has finished, but could not export its model; ${advice}` };
+  }
+  const hasOlderModel = (await storage.list(location)).length > 0;
+  const alternative = hasOlderModel ? `, or set model to ${location} for the model of an older job of that name` : '';
+  return {
+    kind: 'missing',
+    problem: `job ${name} has not finished; apply this job once it has succeeded${alternative}`,
+  };
+}
+
+/** Every attempt rewrites job.json when it starts. */
+async function latestStarted(directory: string, wanted: JobFile, storage: Storage): Promise<JobFile | undefined> {
+  let latest: { job: JobFile; startedMs: number } | undefined;
+  for (const job of await listJobs(directory, storage)) {
+    if (job.namespace !== wanted.namespace || job.name !== wanted.name || job.uid === wanted.uid) continue;
+    const file = joinLocation(jobDirectory({ directory, jobUid: job.uid }), jobFileName);
+    const startedMs = (await modifiedMs(file, storage)) ?? 0;
+    if (startedMs >= (latest?.startedMs ?? 0)) latest = { job, startedMs };
+  }
+  return latest?.job;
+}

@@ -1,0 +1,85 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+
+/*
+ * A frozen table of which only the rows of some tokens are trained, like `trainable_token_indices` of PEFT. The weight
+ * `token_rows`, `[tokens, features]`, takes the place of those rows. No gradient of the whole table is computed.
+ */
+
+interface TrainableTokensOptions extends LayerOptions {
+  /** The tokens whose rows are trained. */
+  tokenIds: number[];
+  /** Default: zeros. */
+  initializer?: Initializer;
+}
+
+/** `[ids, tokens]`: 1 where an id is that token, and else 0. */
+function selection(ids: tf.Tensor, tokenIds: readonly number[]): tf.Tensor {
+  const tokens = tf.tensor2d([...tokenIds], [1, tokenIds.length], 'int32');
+  return tf.cast(tf.equal(tf.reshape(ids, [-1, 1]), tokens), 'float32');
+}
+
+/** Replaces the columns of `logits`, `[positions, vocabSize]`, that belong to `tokenIds` by `x · rowsᵀ`. */
+export function withTokenLogits(logits: tf.Tensor, x: tf.Tensor, rows: tf.Tensor, tokenIds: readonly number[]) {
+  const isToken = selection(tf.range(0, logits.shape[1]!, 1, 'int32'), tokenIds);
+  const isFrozen = tf.sub(1, tf.sum(isToken, 1));
+  const trained = tf.matMul(tf.matMul(x, rows, false, true), isToken, false, true);
+  return tf.add(tf.mul(logits, isFrozen), trained);
+}
+
+export type TrainableTokensEmbeddingOptions = TrainableTokensOptions & Record<'inputDim' | 'outputDim', number>;
+export type TrainableTokensHeadOptions = TrainableTokensOptions & { vocabSize: number };
+
+export class TrainableTokensEmbedding extends ConfiguredLayer<TrainableTokensEmbeddingOptions> {
+  static readonly className = 'TrainableTokensEmbedding';
+  private table!: LayerVariable;
+  rows!: LayerVariable;
+
+  get tokenIds(): readonly number[] {
+    return this.options.tokenIds;
+  }
+
+  override build(): void {
+    const { inputDim, outputDim, tokenIds, initializer = initializers.zeros() } = this.options;
+    this.table = this.createWeight('embeddings', [inputDim, outputDim], initializer, { trainable: false });
+    this.rows = this.createWeight('token_rows', [tokenIds.length, outputDim], initializer);
+    this.built = true;
+  }
+
+  override computeOutputShape(shape: Shape | Shape[]): Shape {
+    return [...(shape as Shape), this.options.outputDim];
+  }
+
+  protected forward([x]: [tf.Tensor]): tf.Tensor {
+    const ids = tf.reshape(x.dtype === 'int32' ? x : tf.cast(x, 'int32'), [-1]);
+    const isToken = selection(ids, this.tokenIds);
+    const frozen = tf.mul(tf.gather(this.table.read(), ids), tf.sub(1, tf.sum(isToken, 1, true)));
+    return tf.reshape(tf.add(frozen, tf.matMul(isToken, this.rows.read())), [...x.shape, -1]);
+  }
+}
+
+/** An output head that is not tied to the embedding. */
+export class TrainableTokensHead extends ConfiguredLayer<TrainableTokensHeadOptions> {
+  static readonly className = 'TrainableTokensHead';
+  private kernel!: LayerVariable;
+  private rows!: LayerVariable;
+
+  override build(shape: Shape | Shape[]): void {
+    const { vocabSize, tokenIds, initializer = initializers.zeros() } = this.options;
+    const [, , features] = this.sequenceShape(shape);
+    this.kernel = this.createWeight('kernel', [features, vocabSize], initializer, { trainable: false });
+    this.rows = this.createWeight('token_rows', [tokenIds.length, features], initializer);
+    this.built = true;
+  }
+
+  override computeOutputShape(shape: Shape | Shape[]): Shape {
+    return [...(shape as Shape).slice(0, -1), this.options.vocabSize];
+  }
+
+  protected forward([x]: [tf.Tensor]): tf.Tensor {
+    const flat = tf.reshape(x, [-1, x.shape.at(-1)!]);
+    const logits = withTokenLogits(tf.matMul(flat, this.kernel.read()), flat, this.rows.read(), this.options.tokenIds);
+    return tf.reshape(logits, [...x.shape.slice(0, -1), -1]);
+  }
+}

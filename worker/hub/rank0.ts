@@ -1,0 +1,72 @@
+import { randomUUID } from 'node:crypto';
+import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
+
+/*
+ * Every thread of every rank and attempt opens a program's models and datasets, and all must see the same files. So a
+ * thread asks its main thread, which asks rank 0.
+ */
+
+/** What rank 0 decides for a job. */
+export interface Rank0Questions {
+  /**
+   * Returns the job's commit for a revision. Undefined only if there is none yet, and none is proposed.
+   * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
+   */
+  pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
+  /** Returns the JSON of `describeFolder` in hugging-face/model-source.ts. */
+  describeFolder: (name: string) => Promise<string>;
+}
+
+interface Request {
+  replyTo: string;
+  question: keyof Rank0Questions;
+  parameters: [string, string | undefined];
+}
+
+const channelKey = 'hayate:rank0';
+
+/** Starts a thread, and answers its questions and those of its own threads until it exits. */
+export function answeringQuestions(answers: Partial<Rank0Questions>, start: () => Worker): Worker {
+  const name = randomUUID();
+  const channel = new BroadcastChannel(name);
+  channel.unref();
+  channel.addEventListener('message', (event) => {
+    const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
+    // If an answer fails, so does the attempt, which ends the thread.
+    Promise.resolve(answers[question]?.(...parameters)).then(
+      (answer) => {
+        const reply = new BroadcastChannel(replyTo);
+        reply.postMessage({ answer });
+        reply.close();
+      },
+      () => {},
+    );
+  });
+  // A thread inherits a copy of the environment data.
+  setEnvironmentData(channelKey, name);
+  try {
+    return start().once('exit', () => channel.close());
+  } finally {
+    setEnvironmentData(channelKey, undefined);
+  }
+}
+
+/** Undefined if nobody answers this question, as outside of a job. */
+export async function askRank0<Question extends keyof Rank0Questions>(
+  question: Question,
+  ...parameters: Parameters<Rank0Questions[Question]>
+): Promise<string | undefined> {
+  const name = getEnvironmentData(channelKey) as string | undefined;
+  if (name === undefined) return undefined;
+  const replyTo = randomUUID();
+  const channel = new BroadcastChannel(name);
+  const reply = new BroadcastChannel(replyTo);
+  const answered = new Promise<MessageEvent>((resolve) =>
+    reply.addEventListener('message', (event) => resolve(event as MessageEvent)),
+  );
+  channel.postMessage({ replyTo, question, parameters });
+  channel.close();
+  const { data } = await answered;
+  reply.close();
+  return (data as { answer: string | undefined }).answer;
+}

@@ -1,0 +1,108 @@
+import { listNames } from '../model-files/initial-weights.ts';
+import type { StreamedTensor } from '../model-files/source-tensor.ts';
+import { roundedToNf4, transposed, withLowRankUpdate, withMeanRows, withRows } from '../model-files/weight-edits.ts';
+import type { AdapterSource, WeightMapping } from '../program/pretrained.ts';
+import { modelError } from './config.ts';
+
+/** What an adapter can hold for one weight of its base model. */
+type Part = 'A' | 'B' | 'tokenRows' | 'replacement';
+
+const partPatterns: readonly [RegExp, Part][] = [
+  [/\.lora_(A\.weight|embedding_A)$/, 'A'],
+  [/\.lora_(B\.weight|embedding_B)$/, 'B'],
+  [/\.token_adapter\.trainable_tokens_delta$/, 'tokenRows'],
+];
+
+/** Splits a key of an adapter into the parameter that it changes, and how. */
+function parseKey(key: string): { parameter: string; part: Part } {
+  const name = key.replace(/^base_model\.model\./, '');
+  const [suffix, part] = partPatterns.find(([pattern]) => pattern.test(name)) ?? [];
+  if (suffix !== undefined) return { parameter: name.replace(suffix, '.weight'), part: part! };
+  return { parameter: name.replaceAll(/\.(base_layer|token_adapter)\b/g, ''), part: 'replacement' };
+}
+
+/** The weights of a PEFT adapter, by the key in the base model's files of the weight that they change. */
+export class AdapterWeights {
+  readonly #source: AdapterSource;
+  readonly #parts = new Map<string, StreamedTensor>();
+  readonly #unused: Set<StreamedTensor>;
+
+  /** @param savedKey converts the name of a parameter to its key in the base model's files */
+  constructor(source: AdapterSource, tensors: readonly StreamedTensor[], savedKey: (name: string) => string) {
+    this.#source = source;
+    this.#unused = new Set(tensors);
+    for (const tensor of tensors) {
+      const { parameter, part } = parseKey(tensor.name);
+      this.#parts.set(`${savedKey(parameter)} ${part}`, tensor);
+    }
+  }
+
+  /** The stored values of a matrix of the adapter that is continued. */
+  matrix({ adapts, keys }: WeightMapping): StreamedTensor | undefined {
+    return this.#take(adapts!, parseKey(keys[0]!).part);
+  }
+
+  /**
+   * The weight `key` with the modules that the adapter has saved in full, and its trained tokens. If the mapping is
+   * merged, it also has the low-rank update.
+   */
+  apply(mapping: WeightMapping, key: string, base: StreamedTensor | undefined): StreamedTensor | undefined {
+    const replacement = this.#take(key, 'replacement');
+    let weight = replacement ?? base;
+    if (weight === undefined) return undefined;
+    if (mapping.role !== 'head' && mapping.role !== 'newHead' && base !== undefined)
+      weight = this.#resized(weight, base);
+    const rows = this.#take(key, 'tokenRows');
+    if (rows !== undefined) {
+      this.#requireShape(rows, [this.#source.tokenIds.length, weight.shape[1]!]);
+      weight = withRows(weight, this.#source.tokenIds, rows);
+    }
+    if (!mapping.isMerged) return weight;
+
+    // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
+    const isInputsFirst = mapping.layout !== 'transposed';
+    if (mapping.wasQuantized && replacement === undefined)
+      weight = isInputsFirst ? transposed(roundedToNf4(transposed(weight))) : roundedToNf4(weight);
+    if (!this.#parts.has(`${key} A`) || !this.#parts.has(`${key} B`)) return weight;
+    const a = this.#take(key, 'A')!;
+    const b = this.#take(key, 'B')!;
+    const { rank, alpha } = this.#source;
+    const [outputs, inputs] = isInputsFirst ? weight.shape.toReversed() : weight.shape;
+    this.#requireShape(a, [rank, inputs!]);
+    this.#requireShape(b, [outputs!, rank]);
+    return isInputsFirst
+      ? withLowRankUpdate(weight, transposed(a), transposed(b), alpha / rank)
+      : withLowRankUpdate(weight, b, a, alpha / rank);
+  }
+
+  /** Throws ProgramError if the model would start without some of the adapter's weights. */
+  requireAllUsed(): void {
+    // PEFT also saves its copies of a tied head.
+    const isTiedCopy = (name: string) => /\.lm_head\.(token_adapter\.)?(base_layer\.)?weight$/.test(name);
+    const unused = [...this.#unused].map(({ name }) => name).filter((name) => !isTiedCopy(name));
+    if (unused.length === 0) return;
+    const problem = `the adapter has weights that the model lacks: ${listNames(unused)}`;
+    throw modelError(this.#source.name, problem, "merge it with PEFT's merge_and_unload, and use the result");
+  }
+
+  /** A saved embedding lacks the rows of tokens that were added since. */
+  #resized(saved: StreamedTensor, base: StreamedTensor): StreamedTensor {
+    const [savedRows = 0] = saved.shape;
+    const [rows = 0] = base.shape;
+    if (savedRows <= rows) return savedRows < rows ? withMeanRows(saved, rows) : saved;
+    const problem = `${saved.name} has ${savedRows} rows, but the base model has ${rows}`;
+    throw modelError(this.#source.name, problem, `if tokens were added, set config: { vocab_size: ${savedRows} }`);
+  }
+
+  #take(key: string, part: Part): StreamedTensor | undefined {
+    const tensor = this.#parts.get(`${key} ${part}`);
+    if (tensor !== undefined) this.#unused.delete(tensor);
+    return tensor;
+  }
+
+  #requireShape({ name, shape }: StreamedTensor, expected: readonly number[]): void {
+    if (shape.join() === expected.join()) return;
+    const shapes = `[${expected.join(', ')}] here, [${shape.join(', ')}] in the file`;
+    throw modelError(this.#source.name, `the adapter does not match its config or base model: ${name} (${shapes})`);
+  }
+}
