@@ -87,7 +87,7 @@ const changes: Record<string, Change> = {
     options: { globalBatchSize: 2, steps: 50 },
   },
   'the size of the data': { world: { size: 80 }, warns: ['DatasetChanged'], message: /from 64 samples to 80 samples/ },
-  'the samples': { world: { offset: 1 }, warns: ['DatasetChanged'], message: /training inputs/ },
+  'the samples': { world: { offset: 1 }, warns: ['DatasetChanged'], message: /the training data has changed\. / },
   'the validation data': { world: { validationOffset: 900 }, warns: ['BestModelLost', 'DatasetChanged'] },
   'the monitored metric': { world: { monitor: 'accuracy' }, warns: ['BestModelLost', 'SettingsChanged'] },
   'the seed': { options: { seed: 1 }, warns: ['SettingsChanged'], message: /seed has changed from 42 to 1/ },

@@ -111,7 +111,7 @@ function promptOf(document: Document): string {
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
   const [source] = parameters.validationData ?? parameters.data;
   const { format = parameters.format, columns, maxRows = Infinity } = source!;
-  const { splitAt } = await text.describe(parameters);
+  const { splitAt, hasChats } = await text.describe(parameters);
   const rowOptions = { columns: columnsOf({ format, columns }), sampleBy: 'line', skip() {} } as const;
   const documents: Document[] = [];
   let index = 0;
@@ -121,7 +121,7 @@ async function validationDocuments(parameters: Parameters): Promise<Document[]> 
       let example: Document | { kind: 'untrained' };
       try {
         detected ??= detectFormat(value, { format, columns });
-        example = exampleOf(new Cells(value, { columns }), detected, {}) as typeof example;
+        example = exampleOf(new Cells(value, { columns }), detected, { hasChats }) as typeof example;
       } catch {
         continue; // The dataset counts and reports it.
       }

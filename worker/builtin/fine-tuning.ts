@@ -111,7 +111,7 @@ export function splitterOf(
   if (validationData !== undefined || validationSplit === 0) return () => 'training';
   const heldOut = validationSplit < 1 ? Math.ceil(total * validationSplit) : validationSplit;
   if (heldOut >= total && total > 0) {
-    const problem = `validation would take ${heldOut} of the ${total} rows or images of data`;
+    const problem = `validation would take ${heldOut} of the ${total} distinct rows or images of data`;
     throw new ProgramError('badBatch', `${problem}; add data, lower validationSplit, or set validationData`);
   }
   return (index) => splitOf(index, (validationSplit < 1 ? 1 : total) / validationSplit);

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, mkdirSync } from 'node:fs';
 import * as fc from 'fast-check';
+import { startRegistering, stopRegistering, takeInputs } from '../data/opened-inputs.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { fixture as dataFixture } from '../data/testing/shards.ts';
@@ -8,8 +9,8 @@ import type { PackedDataset } from '../data/text/sequence.ts';
 import { fixture } from '../hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import { fineTuningParameters, splitterOf } from './fine-tuning.ts';
-import { mixture } from './sources.ts';
+import { fineTuningParameters, splitOf, splitterOf } from './fine-tuning.ts';
+import { mixture, numberRows } from './sources.ts';
 
 /** The tokens of the test model, by id. `$` is EOS. */
 const alphabet = '$ abcdefghijklmnopqrstuvwxyz.,?-';
@@ -46,8 +47,17 @@ describe('the sources of a built-in program', function () {
       const dataset = (await withScope(scope, () => data?.({ parameters } as never))) as PackedDataset | undefined;
       return await Array.fromAsync({ length: dataset?.numSamples ?? 0 }, (_, at) => dataset!.getItem(at));
     };
-    const [training, validation] = [await read(program.data), await read(program.validation?.data)];
-    return { program, training, validation, lines: [...scope.summaries.values()].map(({ message }) => message) };
+    startRegistering();
+    try {
+      const training = await read(program.data);
+      const trainingRows = takeInputs('rows');
+      const validation = await read(program.validation?.data);
+      const digests = { trainingRows, validationRows: takeInputs('rows'), split: takeInputs('split') };
+      const lines = [...scope.summaries.values()].map(({ message }) => message);
+      return { program, training, validation, digests, lines };
+    } finally {
+      stopRegistering();
+    }
   }
   const spelled = (ids: ArrayLike<number>) => Array.from(ids, (id) => alphabet[id] ?? '').join('');
   const labelsOf = (samples: { y: Int32Array }[]) => samples.map(({ y }) => spelled(y)).join(' ');
@@ -91,6 +101,74 @@ describe('the sources of a built-in program', function () {
     const { training, validation, lines } = await open({ data: write('a.jsonl', rows) });
     assert.deepEqual([labelsOf(training), labelsOf(validation)], ['r-d. r-e.', 'r-b. r-c.']);
     assert.match(lines[0]!, /^training data: 1 row \(messages\) in 2 sequences/);
+  });
+
+  it('give all prompts the chat template if any row is a chat, in whichever file and position', async () => {
+    const plain = { prompt: 'q', completion: 'b' };
+    const expected = 'u-q.a-b';
+    mkdirSync(server.path('late'));
+    write('late/a.jsonl', [plain]);
+    for (const chat of [{ ...plain, system: 'x' }, { prompt: [user], completion: 'c' }]) {
+      write('late/b.jsonl', [...Array(200).fill(plain), chat]);
+      const { training } = await open({ data: server.path('late'), validationSplit: 0 });
+      assert.equal(training.filter(({ x }) => spelled(x as never).startsWith(expected)).length, 201);
+      const limited = await open({ data: { path: server.path('late'), maxRows: 201 }, validationSplit: 0 });
+      assert.match(spelled(limited.training[0]!.x as never), /^qb/);
+    }
+    const pair = { prompt: 'q', chosen: 'b', rejected: 'c' };
+    const { training } = await open({ data: write('a.jsonl', [pair, { ...pair, system: 'x' }]), validationSplit: 0 }, 'dpo');
+    assert.ok(spelled(training[0]!.x.input_ids).startsWith(expected));
+    const { program } = await open({ data: write('a.jsonl', [plain, { ...plain, system: 'x' }]) });
+    const parameters = parseParameters(program, { model: server.path('model'), data: server.path('a.jsonl') });
+    const { tokenizer, prompts } = await program.validation!.completions!(parameters);
+    assert.equal(spelled(tokenizer.encode(prompts[0]!)), 'u-q.a');
+  });
+
+  it('have equal rows in one split, and the split by position if all rows differ', async () => {
+    const letters = 'abcdefghijklmnopqrstuvw';
+    const path = write('a.jsonl', texts(letters));
+    const once = await open({ data: path });
+    const heldOut = letters.split('').filter((_, row) => splitOf(row) === 'validation');
+    assert.equal(labelsOf(once.validation), heldOut.map((letter) => `${letter}$`).join(' '));
+    const reversed = write('b.jsonl', texts(letters).reverse().map((row, id) => ({ id, ...row })));
+    const thrice = await open({ data: [path, reversed, path] });
+    const sorted = (samples: { y: Int32Array }[]) => labelsOf(samples).split(' ').sort();
+    for (const split of ['training', 'validation'] as const)
+      assert.deepEqual(sorted(thrice[split]), sorted([...once[split], ...once[split], ...once[split]]));
+    assert.deepEqual([once.digests.split === '', thrice.digests.split === ''], [true, false]);
+    assert.doesNotMatch(thrice.lines.join(), /also in the training data/);
+  });
+
+  it('count the validation rows that are also trained', async () => {
+    const data = [write('a.jsonl', texts('abc')), write('b.jsonl', texts('d'))];
+    const { lines } = await open({ data, validationData: write('c.jsonl', texts('ddeeb')) });
+    assert.match(lines.at(-1)!, /^validation data: 5 rows.*; 3 rows also in the training data$/);
+    const copies = await open({ data: write('a.jsonl', texts('aaa')) });
+    assert.match(copies.lines.at(-1)!, /^validation data: 1 row.*; 1 row also in the training data$/);
+  });
+
+  it('have a digest for each split, which does not depend on the other', async () => {
+    const digestsOf = async (trained: string, validated: string) =>
+      (await open({ data: write('a.jsonl', texts(trained)), validationData: write('b.jsonl', texts(validated)) })).digests;
+    const first = await digestsOf('ab', 'c');
+    const equalsFirst = ({ trainingRows, validationRows }: typeof first) => [
+      trainingRows === first.trainingRows,
+      validationRows === first.validationRows,
+    ];
+    assert.deepEqual(equalsFirst(await digestsOf('ad', 'c')), [false, true]);
+    assert.deepEqual(equalsFirst(await digestsOf('ab', 'd')), [true, false]);
+  });
+
+  it('number their distinct rows in the order of the first occurrence', () => {
+    const hash = fc.oneof(fc.nat(9), fc.maxSafeNat());
+    fc.assert(
+      fc.property(fc.array(fc.array(hash)), (sources) => {
+        const keys = sources.flat().map((each) => each || {});
+        const distinct = [...new Set(keys)];
+        const numbers = numberRows(sources.map((hashes) => Float64Array.from(hashes)));
+        assert.deepEqual([...numbers], keys.map((key) => distinct.indexOf(key)));
+      }),
+    );
   });
 
   it("give DPO only the assistant's turns of each answer, with the reasoning of all", async () => {
@@ -163,7 +241,7 @@ describe('the sources of a built-in program', function () {
         { data: 'a/b' },
         /write \{ path: a\/b, split: train \} or hf:\/\/datasets\/a\/b@refs\/convert\/parquet\/default\/train/,
       ],
-      [{ data: path, validationSplit: 3 }, /validation would take 3 of the 3 rows/],
+      [{ data: path, validationSplit: 3 }, /validation would take 3 of the 3 distinct rows/],
       [{ data: path, validationSplit: 0.5, validationData: path }, /validationSplit: set only it or validationData/],
       [{ data: path, validationSplit: 0, validationEverySteps: 1 }, /turns validation off/],
       [

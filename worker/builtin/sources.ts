@@ -55,6 +55,30 @@ export function locationOf({ path, subset, split }: Source): string {
   throw new ProgramError('badBatch', `there is no folder ${path}; ${advice}, and for a folder its absolute path`);
 }
 
+/**
+ * Numbers the distinct rows of some sources in the order in which they first occur. Equal rows get the same number.
+ * @param sources the hash of each row. A row with the hash 0 equals no other.
+ */
+export function numberRows(sources: readonly Float64Array[]): Uint32Array {
+  const total = sources.reduce((sum, { length }) => sum + length, 0);
+  const numbers = new Uint32Array(new SharedArrayBuffer(4 * total));
+  // A Map holds only 2²⁴ entries, so this is a hash table with linear probing.
+  const capacity = Math.ceil(1.5 * total) + 1;
+  const slotHashes = new Float64Array(capacity);
+  const slotNumbers = new Uint32Array(capacity);
+  let row = 0;
+  let distinct = 0;
+  for (const hashes of sources)
+    for (const hash of hashes) {
+      let slot = hash % capacity;
+      while (slotHashes[slot] !== 0 && slotHashes[slot] !== hash) slot = (slot + 1) % capacity;
+      if (slotHashes[slot] === 0) slotNumbers[slot] = distinct++;
+      slotHashes[slot] = hash;
+      numbers[row++] = slotNumbers[slot]!;
+    }
+  return numbers;
+}
+
 /** The order of an epoch takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 

@@ -1,6 +1,6 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { nameOf } from '../data/opened-inputs.ts';
+import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
 import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
 import type { Corpus } from '../data/text/corpus.ts';
@@ -11,7 +11,7 @@ import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { causalModelTypes } from '../hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { fineTuningParameters, openModel, type Split, splitterOf } from './fine-tuning.ts';
-import { locationOf, mixture, type Source, sourceParameters } from './sources.ts';
+import { locationOf, mixture, numberRows, type Source, sourceParameters } from './sources.ts';
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
@@ -48,6 +48,8 @@ interface DataDescription {
   labels?: readonly string[];
   /** The split of a row of `data`, counted across its sources. */
   splitAt?: (row: number) => Split;
+  /** Of the first source that is validated. */
+  hasChats?: boolean;
 }
 
 /** The datasets of a program that reads text, and the shape of their samples. */
@@ -63,17 +65,25 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return { ...opened, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
       });
     const [data, validationData] = [await openAll(parameters.data), await openAll(parameters.validationData ?? [])];
-    const rowsBefore = (end: number) => data.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
-    const splitAt = splitterOf(parameters, rowsBefore(data.length));
+    const sources = [...data, ...validationData];
+    const rowsBefore = (end: number) => sources.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
+    const { splitAt, isTrained, isRegrouped } = splitRows(
+      parameters,
+      sources.map(({ corpus }) => corpus),
+      rowsBefore(data.length),
+    );
     const partsOf = (split: Split, shape: SampleShape) => {
       const isSeparate = split === 'validation' && validationData.length > 0;
       const isHeldOut = split === 'validation' && !isSeparate;
       return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, weight, suffix }, at) => {
-        const offset = rowsBefore(at);
+        const offset = rowsBefore(isSeparate ? data.length + at : at);
         const includes = (row: number) => isSeparate || splitAt(offset + row) === split;
         // A small source may have no row in the validation split.
         if (isHeldOut && data.length > 1 && !corpus.rows.some(includes)) return [];
-        const options = { name: `${split} data${suffix}`, tokenizer, padId: 0, includes, isHeldOut, ...shape };
+        const isLeaked = (row: number) => split === 'validation' && includes(row) && isTrained(offset + row);
+        const trainedRows = corpus.rowHashes.reduce((sum, _, row) => sum + Number(isLeaked(row)), 0);
+        const name = `${split} data${suffix}`;
+        const options = { name, tokenizer, padId: 0, includes, isHeldOut, trainedRows, ...shape };
         return { corpus, options, weight: isHeldOut ? undefined : weight };
       });
     };
@@ -82,19 +92,28 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       parameters.sequenceLength ?? (await withinContext(isText ? maxTextLength : maxRowLength, parameters));
     const needed = Math.min(
       maxLength,
-      Math.max(...[...data, ...validationData].map(({ corpus }) => lengthFor(corpus))),
+      Math.max(...sources.map(({ corpus }) => lengthFor(corpus))),
     );
     const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
     const labels = [...new Set(data.flatMap(({ corpus }) => corpus.labels))];
     const samples = async (split: Split) => {
-      const parts = await Array.fromAsync(partsOf(split, shape), async ({ corpus, options, weight }) => ({
+      const selected = partsOf(split, shape);
+      registerInput('rows', () =>
+        selected.map(({ corpus, options, weight }) => [
+          checksumOf(corpus.rowHashes.filter((_, row) => options.includes(row))),
+          weight,
+        ]),
+      );
+      if (isRegrouped) registerInput('split', () => 'by distinct rows');
+      const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
         dataset: await task.samples(corpus, options, parameters, labels),
         weight,
       }));
       return mixture(`${split} data`, parts);
     };
-    return { description: { shape, labels, splitAt }, samples };
+    const { hasChats } = (validationData[0] ?? data[0]!).corpus;
+    return { description: { shape, labels, splitAt, hasChats }, samples };
   }
 
   /** The model is traced several times. */
@@ -122,6 +141,27 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     describe,
     training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
     validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
+  };
+}
+
+/**
+ * Holds out rows of `data` such that equal rows are in the same split. Rows are counted across all corpora.
+ * @param dataRows how many rows are of `data`. The others are of `validationData`.
+ */
+function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows: number) {
+  const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
+  const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
+  const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
+  // Copies of a single row can only be split by position. The summary then says that they are trained.
+  const isByPosition = distinct === 1;
+  const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
+  const isSplit = parameters.validationData === undefined && parameters.validationSplit !== 0;
+  return {
+    splitAt: (row: number) => splitOfNumber(isByPosition ? row : numbers[row]!),
+    /** Whether a row of the validation split equals a trained one. */
+    isTrained: (row: number) => (row < dataRows ? isByPosition : numbers[row]! < distinct),
+    /** Whether the split differs from that of version 0.3, which was by position. */
+    isRegrouped: isSplit && !isByPosition && distinct < dataRows,
   };
 }
 

@@ -52,6 +52,42 @@ describe('planResume', () => {
     );
   });
 
+  describe('of a built-in text program', () => {
+    const digests = 'dataRows dataFiles dataInputs validationRows validationFiles validationInputs'.split(' ');
+    const text = (changed: string, parameters = {}, more = {}) => {
+      const aspects = Object.fromEntries(digests.map((name) => [name, changed.includes(name) ? 'b' : 'a']));
+      return job({}, { builtin: 'causal-lm', encodingVersion: 4, parameters, aspects: { ...aspects, split: '', ...more } });
+    };
+    const resume = (before: JobIdentity, now: JobIdentity) => {
+      const { warnings, bestReset, refusal } = planResume(before, now, { step: 5 }, false);
+      assert.equal(refusal, undefined);
+      return { messages: warnings.map(({ message }) => message.replace('resumed from step 5, but ', '')), bestReset };
+    };
+
+    it('reports only the set that has changed, once, and keeps the best model if that is the training data', () => {
+      const repacked = 'dataRows dataFiles dataInputs validationFiles validationInputs';
+      const before = text('', {}, { dataSize: '8 samples' });
+      assert.deepEqual(resume(before, text(repacked, { data: 'b' }, { dataSize: '9 samples' })), {
+        messages: ['the training data has changed from 8 samples to 9 samples. The current epoch may repeat or miss samples'],
+        bestReset: undefined,
+      });
+      const changed = 'the validation data has changed';
+      assert.deepEqual(resume(before, text('dataFiles validationRows validationFiles', { validationData: 'b' })), {
+        messages: [changed],
+        bestReset: changed,
+      });
+      assert.equal(resume(before, text('validationInputs')).bestReset, changed);
+    });
+
+    it('continues a job of version 0.3, and warns if equal rows have changed its split', () => {
+      const before = job({}, { builtin: 'causal-lm', encodingVersion: 3, aspects: { dataFiles: 'a', validationFiles: 'a' } });
+      assert.deepEqual(resume(before, text('')), { messages: [], bestReset: undefined });
+      const { messages, bestReset } = resume(before, text('', {}, { split: 'c' }));
+      assert.match(messages.join(), /^the validation split has changed, because equal rows .* trained on\. The current/);
+      assert.notEqual(bestReset, undefined);
+    });
+  });
+
   it('accepts values that are unknown', () => {
     const now = job({}, { aspects: { tokenizer: 'a', labels: '' } });
     for (const aspects of [{}, { tokenizer: '', labels: 'c' }])

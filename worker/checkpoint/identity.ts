@@ -11,6 +11,8 @@ import type { Counters } from './state.ts';
 interface Rule {
   /** Names the aspect in messages. */
   what: string;
+  /** Describes a change, if the values would mean nothing to a user. Default: `what`, with both values. */
+  change?: string;
   /** The setting that determines it. */
   setting: string;
   /** On resume, a change is refused with this failure reason, or reported with this warning. */
@@ -24,7 +26,13 @@ interface Rule {
 const model = "the program's model";
 const settings = { warn: 'SettingsChanged' } as const;
 const data = { setting: "the program's data", onResume: { warn: 'DatasetChanged' } } as const;
-const validation = { ...data, setting: "the program's validation.data", resetsBest: true } as const;
+const training = { ...data, change: 'the training data has changed' } as const;
+const validation = {
+  ...data,
+  setting: "the program's validation.data",
+  change: 'the validation data has changed',
+  resetsBest: true,
+} as const;
 
 /** Ordered from cause to effect, because ranks report only their first difference. */
 const rules = {
@@ -50,18 +58,21 @@ const rules = {
     setting: 'the classes of the data and the model',
     onResume: { refuse: 'LabelsChanged' },
   },
-  dataSize: { what: 'the size of the training dataset', ...data },
-  dataFiles: { what: 'the digest of the training files', ...data },
-  dataInputs: { what: 'the digest of the training inputs', ...data },
-  dataTargets: { what: 'the digest of the training targets', ...data },
-  firstBatch: { what: 'the digest of the first batch', ...data, isPerRank: true },
+  dataSize: { what: 'the size of the training dataset', ...training },
+  dataRows: { what: 'the digest of the training rows', ...training },
+  split: { what: 'the rule of the validation split', ...data },
+  dataFiles: { what: 'the digest of the training files', ...training },
+  dataInputs: { what: 'the digest of the training inputs', ...training },
+  dataTargets: { what: 'the digest of the training targets', ...training },
+  firstBatch: { what: 'the digest of the first batch', ...training, isPerRank: true },
   preprocessing: { what: 'the normalization of images', ...data, resetsBest: true },
   validationSize: { what: 'the size of the validation dataset', ...validation },
+  validationRows: { what: 'the digest of the validation rows', ...validation },
   validationFiles: { what: 'the digest of the validation files', ...validation },
   validationInputs: { what: 'the digest of the validation inputs', ...validation },
   validationTargets: { what: 'the digest of the validation targets', ...validation },
-  weights: { what: 'the digest of the weight names and shapes', setting: model, onResume: { refuse: 'ModelChanged' } },
-  layers: { what: "the digest of the layers' options", setting: model, onResume: settings },
+  weights: { what: 'the digest of the weight names and shapes', change: 'the names or shapes of the weights have changed', setting: model, onResume: { refuse: 'ModelChanged' } },
+  layers: { what: "the digest of the layers' options", change: "the layers' options have changed", setting: model, onResume: settings },
   optimizerState: {
     what: "the optimizer's state",
     setting: "the program's optimizer",
@@ -136,14 +147,7 @@ export function planResume(
   state: Counters,
   acceptsChangedProgram: boolean,
 ): Resumption {
-  const { schedule } = before;
-  const isSameShard =
-    schedule.batchSize === now.schedule.batchSize && schedule.globalBatchSize === now.schedule.globalBatchSize;
-  const changes = allRules.flatMap(([aspect, rule]) => {
-    const [was, is] = [before.aspects[aspect], now.aspects[aspect]];
-    if (!was || !is || was === is || (rule.isPerRank && !isSameShard)) return [];
-    return [{ ...rule, aspect, text: `${rule.what} has changed from ${was} to ${is}` }];
-  });
+  const changes = changedAspects(before, now);
   const files = programChanges(before, now);
   const parameters = parameterChanges(before, now);
   const decay = continueDecay(before, now, state);
@@ -162,37 +166,78 @@ export function planResume(
   } else if (refused !== undefined && 'refuse' in refused.onResume) {
     const problem = `since step ${state.step}, ${[refused.text, ...parameters].join('; ')}`;
     refusal = { reason: refused.onResume.refuse, problem, undo: `${refused.setting} as before` };
-  } else if (isEncodedAnew && changes.some(({ aspect }) => aspect === 'dataFiles')) {
-    const problem = `the text data gives other samples than until step ${state.step}, because this version of Hayate renders and labels chats differently`;
+  } else if (isEncodedAnew && changes.some(({ aspect }) => aspect === 'dataFiles' || aspect === 'dataRows')) {
+    const problem = `the text data gives other samples than until step ${state.step}: either it has changed, or this version of Hayate tokenizes it differently`;
     refusal = { reason: 'SamplesChanged', problem, undo: 'the same data and the version that wrote the checkpoint' };
   }
 
-  const warnedOf = (reason: string) =>
-    changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map((change) => change.text);
+  const warnedOf = (reason: string) => [
+    ...new Set(changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map(({ text }) => text)),
+  ];
+  const isChanged = (set: Pick<Rule, 'change'>) => changes.some(({ change }) => change === set.change);
+  // Version 0.3 had no rule that keeps equal rows together.
+  const isSplitAnew = before.aspects['split'] === undefined && Boolean(now.aspects['split']);
+  const dataChanges = isSplitAnew ? [regroupedSplit] : warnedOf('DatasetChanged');
+  const isRepeating = isSplitAnew || isChanged(training);
+  // The warning about the data already covers the parameters that name it.
+  const covered = [isChanged(training) && 'data', isChanged(validation) && 'validationData'];
+  const otherParameters = parameterChanges(before, now, now.builtin === '' ? [] : covered);
   const warning = (reason: Warning['reason'], texts: readonly string[], effect: string): Warning[] =>
     texts.length === 0
       ? []
-      : [{ reason, message: `resumed from step ${state.step}, but ${texts.join('; ')}. ${effect}` }];
+      : [{ reason, message: `resumed from step ${state.step}, but ${texts.join('; ')}${effect && `. ${effect}`}` }];
   const program =
     files.length > 0 ? [`the training program has changed since that checkpoint: ${files.join(', ')}`] : [];
-  const bestReset = changes.find(({ resetsBest }) => resetsBest)?.text;
+  const bestReset = isSplitAnew ? validation.change : changes.find(({ resetsBest }) => resetsBest)?.text;
   return {
     ...(refusal && { refusal }),
     warnings: [
       ...warning(
         'DatasetChanged',
-        warnedOf('DatasetChanged'),
-        'If the training data differs, the current epoch may repeat or miss samples',
+        dataChanges,
+        isRepeating ? 'The current epoch may repeat or miss samples' : '',
       ),
       ...warning(
         'SettingsChanged',
-        [...program, ...parameters, ...warnedOf('SettingsChanged'), ...decay.changes],
+        [...program, ...otherParameters, ...warnedOf('SettingsChanged'), ...decay.changes],
         'Training continues with the new settings',
       ),
     ],
     ...(bestReset !== undefined && { bestReset }),
     decayShift: decay.shift,
   };
+}
+
+const regroupedSplit =
+  'the validation split has changed, because equal rows now stay together. Some validation rows may have been trained on';
+
+/** The aspects that differ, each with a text for the user. */
+function changedAspects(before: JobIdentity, now: JobIdentity) {
+  const isKnown = (aspect: Aspect) => Boolean(before.aspects[aspect] && now.aspects[aspect]);
+  const differs = (aspect: Aspect) => isKnown(aspect) && before.aspects[aspect] !== now.aspects[aspect];
+  const ignored = new Set<Aspect>();
+  const { batchSize, globalBatchSize } = before.schedule;
+  if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
+    ignored.add('firstBatch');
+  // A built-in text program opens the files of both sets for each. Its rows tell which set has changed.
+  if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
+  // Other training rows may change the length of all samples, but not the metrics of the same validation rows.
+  if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
+    ignored.add('validationSize').add('validationInputs').add('validationTargets');
+
+  const fromTo = (aspect: Aspect) => `from ${before.aspects[aspect]} to ${now.aspects[aspect]}`;
+  const sizeOf = new Map<string, Aspect>([
+    [training.change, 'dataSize'],
+    [validation.change, 'validationSize'],
+  ]);
+  const textOf = (aspect: Aspect, { what, change }: Rule) => {
+    if (change === undefined) return `${what} has changed ${fromTo(aspect)}`;
+    const size = sizeOf.get(change);
+    return size !== undefined && differs(size) ? `${change} ${fromTo(size)}` : change;
+  };
+  return allRules
+    .filter(([aspect]) => differs(aspect) && !ignored.has(aspect))
+    .map(([aspect, rule]) => ({ ...rule, aspect, text: textOf(aspect, rule) }));
 }
 
 function programChanges(before: JobIdentity, now: JobIdentity): string[] {
@@ -210,9 +255,9 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
 }
 
 /** A parameter can change what no aspect covers, such as the augmentation or a custom loss. */
-export function parameterChanges({ parameters }: JobIdentity, now: JobIdentity): string[] {
+export function parameterChanges({ parameters }: JobIdentity, now: JobIdentity, except: readonly unknown[] = []): string[] {
   return Object.keys({ ...parameters, ...now.parameters })
-    .filter((name) => name !== 'gradientAccumulationSteps' && parameters[name] !== now.parameters[name])
+    .filter((name) => name !== 'gradientAccumulationSteps' && !except.includes(name) && parameters[name] !== now.parameters[name])
     .map((name) => `training.parameters.${name} has changed`);
 }
 

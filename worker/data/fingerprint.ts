@@ -17,6 +17,8 @@ export interface DatasetFingerprint extends SampleDigests {
   numSamples: number | undefined;
   /** Digest of the names and sizes of the files that Hayate's dataset functions opened. Empty if there are none. */
   files: string;
+  /** Digest of the content of all rows of a built-in text program's split. Empty for other programs. */
+  rows: string;
 }
 
 /** Tells whether two ranks or attempts have the same data, without reading all of it. */
@@ -25,6 +27,8 @@ export interface DataFingerprint {
   validation: DatasetFingerprint | undefined;
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
+  /** Not empty if equal rows have changed which rows are held out. */
+  split: string;
   /** Digest of the vocabularies. */
   tokenizer: string;
   /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */

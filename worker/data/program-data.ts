@@ -138,6 +138,7 @@ export class ProgramData implements DataSource {
       const isStream = !isMapStyle(dataset) && !isTfDataset(dataset);
       const first = this.#opened?.first ?? this.example;
       const files = takeInputs('files');
+      const rows = takeInputs('rows');
       let samples = unknownSamples;
       if (isMapStyle(dataset)) samples = await probe(() => dataset);
       else if (!isStream) samples = digestBatches([first]);
@@ -156,9 +157,11 @@ export class ProgramData implements DataSource {
           targets: samples.targets,
           numSamples: this.samples,
           files: isStream ? '' : files,
+          rows,
         },
         validation: validation?.fingerprint,
         firstBatch: isStream && !isReadRandom ? digestOf(digestBatches([first])) : '',
+        split: takeInputs('split'),
         tokenizer: takeInputs('tokenizer'),
         randomnessProblem,
         summaries: this.summaries,
@@ -203,6 +206,7 @@ export class ProgramData implements DataSource {
         ...samples,
         numSamples: (dataset as Partial<IndexedDataset> | undefined)?.numSamples,
         files: takeInputs('files'),
+        rows: takeInputs('rows'),
       },
       isCallRandom,
       isUnseeded: dataset !== undefined && !isMapStyle(dataset) && (isRandom || !isStable),

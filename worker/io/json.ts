@@ -22,7 +22,8 @@ export function parseBoundedJson(text: string, maxValues = defaultMaxValues): un
   return JSON.parse(text);
 }
 
-function endOfString(text: string, start: number): number {
+/** The index of the quote that closes the string at `start`. */
+export function endOfString(text: string, start: number): number {
   for (let end = text.indexOf('"', start + 1); end >= 0; end = text.indexOf('"', end + 1)) {
     let backslashes = 0;
     while (text[end - 1 - backslashes] === '\\') backslashes++;

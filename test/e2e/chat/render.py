@@ -1,6 +1,7 @@
 """Renders chats with Jinja2 and the settings of transformers, for templates.test.ts.
 
-Reads {"source", "requests"} as JSON. Prints a list with the text of each request, or null if the template raises an error.
+Reads a list of {"source", "requests"} as JSON, in which a request is the JSON text of the variables. Prints, for each
+template, a list with the text of each request, or null if the template raises an error.
 """
 
 import datetime
@@ -18,7 +19,7 @@ def fail(message):
 
 def render(template, request):
     try:
-        return template.render(request)
+        return template.render(json.loads(request))
     except Exception:
         return None
 
@@ -28,10 +29,15 @@ environment = jinja2.sandbox.ImmutableSandboxedEnvironment(
 )
 environment.filters["tojson"] = lambda value, ensure_ascii=False, **more: json.dumps(value, ensure_ascii=ensure_ascii, **more)
 environment.globals.update(raise_exception=fail, strftime_now=datetime.datetime(2024, 7, 26).strftime)
-given = json.load(sys.stdin)
-# A call block, as which transformers implements the tag, has its own scope.
-source = re.sub(r"(\{%-?\s*)generation", r"\1call(_) generated()", given["source"])
-source = re.sub(r"(\{%-?\s*)endgeneration", r"\1endcall", source)
 environment.globals["generated"] = lambda caller: caller(None)
-compiled = environment.from_string(source)
-json.dump([render(compiled, request) for request in given["requests"]], sys.stdout)
+
+
+def render_all(source, requests):
+    # A call block, as which transformers implements the tag, has its own scope.
+    source = re.sub(r"(\{%-?\s*)generation", r"\1call(_) generated()", source)
+    source = re.sub(r"(\{%-?\s*)endgeneration", r"\1endcall", source)
+    compiled = environment.from_string(source)
+    return [render(compiled, request) for request in requests]
+
+
+json.dump([render_all(**each) for each in json.load(sys.stdin)], sys.stdout)

@@ -13,7 +13,10 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
+import { withoutGenerationTags } from '../../../worker/data/text/chat-template.ts';
 import { Encoder, labelBit } from '../../../worker/data/text/encode.ts';
+import { compileJinja } from '../../../worker/data/text/jinja.ts';
+import { fromJson } from '../../../worker/data/text/python-values.ts';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
@@ -171,6 +174,55 @@ function runsOf(sequences: readonly Uint32Array[]): { before: number[]; ids: num
   });
 }
 
+const strings = fc.oneof(
+  fc.string({ unit: fc.constantFrom(...'aB 1"\'\\\n\t<é\x00\x1f\x7f\x85\xa0\u2028\ufeff\uffff😀\u{e0001}') }),
+  fc.constantFrom('0', '2', '10', 'items', 'keys', 'get', 'length', 'type', '__proto__', 'constructor'),
+);
+/** JSON as text, with the forms that `JSON.stringify` never writes. */
+const json = fc.letrec<Record<'value' | 'object', string>>((tie) => ({
+  value: fc.oneof(
+    { maxDepth: 3 },
+    fc.constantFrom('null', 'true', 'false', '0', '-0', '1', '1.0', '-0.0', '5e-05', '1E3', '1e15', '1e16', '1e400'),
+    fc.bigInt().map(String),
+    fc.double({ noNaN: true, noDefaultInfinity: true }).map(String),
+    fc.integer().chain((digits) => fc.integer({ min: -20, max: 20 }).map((exponent) => `${digits}e${exponent}`)),
+    strings.map((text) => JSON.stringify(text)),
+    fc.array(tie('value'), { maxLength: 3 }).map((items) => `[${items.join(' , ')}]`),
+    tie('object'),
+  ),
+  object: fc
+    .array(fc.tuple(strings, tie('value')), { maxLength: 4 })
+    .map((entries) => `{${entries.map(([key, value]) => `${JSON.stringify(key)} :${value}`).join()}}`),
+}));
+
+/** The JSON text of a chat that calls a tool with `values`. The tool's parameter has the default `example`. */
+function callRequest(values: string, example: string): string {
+  const call = { id: 'call10000', type: 'function', function: { name: 'find', arguments: 'VALUES' } };
+  const messages = [
+    { role: 'user', content: '\ufeffHi\x1f' },
+    { role: 'assistant', content: '', tool_calls: [call] },
+    { role: 'tool', tool_call_id: call.id, name: 'find', content: '7' },
+    { role: 'assistant', content: 'Seven' },
+  ];
+  return JSON.stringify({ bos_token: '<s>', eos_token: '</s>', add_generation_prompt: false, tools, messages })
+    .replace('"description":"A city."', (description) => `${description},"default":${example}`)
+    .replace('"VALUES"', () => values);
+}
+
+/** For each template, the text of each request, or null for an error. A request is the JSON text of the variables. */
+function renderInPython(library: string, templates: { source: string; requests: string[] }[]): (string | null)[][] {
+  const options = { input: JSON.stringify(templates), env: { ...process.env, PYTHONPATH: library }, maxBuffer: 1 << 30 };
+  return JSON.parse(String(execFileSync('python3', [join(import.meta.dirname, 'render.py')], options)));
+}
+
+function renderHere(source: string, request: string): string | null {
+  try {
+    return compileJinja(withoutGenerationTags(source))(fromJson(request) as Record<string, unknown>);
+  } catch {
+    return null;
+  }
+}
+
 /** Returns the errors for chats that the template can render. */
 function check(
   library: string,
@@ -178,6 +230,7 @@ function check(
   source: string,
   tokenizer: Tokenizer,
   samples: readonly Plan[],
+  valueRequests: readonly (readonly [values: string, example: string])[],
 ): string[] {
   const chats = samples.map((plan) => {
     const entries = chatOf(plan);
@@ -199,17 +252,17 @@ function check(
     return { turns, row: { messages: entries.map(({ given }) => given), tools: variables.tools } };
   });
   const requests = chats.flatMap(({ turns }) => turns.flatMap(({ prompts, whole }) => [whole, ...prompts]));
-  const options = {
-    input: JSON.stringify({ source, requests }),
-    env: { ...process.env, PYTHONPATH: library },
-    maxBuffer: 1 << 30,
-  };
-  const texts: (string | null)[] = JSON.parse(
-    String(execFileSync('python3', [join(import.meta.dirname, 'render.py')], options)),
-  );
+  const withValues = valueRequests.map(([values, tool]) => callRequest(values, tool));
+  const texts = renderInPython(library, [{ source, requests: [...requests.map((each) => JSON.stringify(each)), ...withValues] }])[0]!;
+  const differences = withValues.flatMap((request, at) => {
+    const expected = texts[requests.length + at] ?? null;
+    const actual = renderHere(source, request);
+    if (actual !== null || expected === null) assert.equal(actual, expected, `${name}: ${request}`);
+    return actual === expected ? [] : `it cannot render ${request}`;
+  });
   const rendered = new Map(requests.map((request, at) => [request, texts[at] ?? undefined]));
   const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate: source, assistantOnlyLoss: true });
-  return chats.flatMap(({ turns, row }) => {
+  const refusals = chats.flatMap(({ turns, row }) => {
     let sequences: Uint32Array[];
     try {
       ({ sequences } = encoder.encodeRow(row, 'messages', {}));
@@ -239,7 +292,34 @@ function check(
     }
     return [];
   });
+  return [...differences, ...refusals];
 }
+
+const expressions = [
+  ...'a, [a], a ~ b, a == b, a in b, a and b, a or b, not a, a[b], a.items is defined, a.length, a[-1], a[1:], a[::-1]'.split(', '),
+  ...["'' + a", '[b] + a', '(a, b)', "a['items'] is string", 'a.items() | list', 'a.get(b, 0)', "{'k': a}.k"],
+  ...['strip()', "rstrip('a😀')", 'split()', 'split(none, 1)', 'split(b, 1)', 'replace(b, "x")', 'startswith(b)'].map((call) => `a.${call}`),
+  ...'string trim length list first upper capitalize indent tojson tojson(indent=2) tojson(true,sort_keys=true) join(",") default(b,true) dictsort items|list select|list map("string")|list reject("equalto",b)|list'
+    .split(' ')
+    .map((filter) => `a | ${filter}`),
+  ...'none string number integer float boolean mapping iterable sequence'.split(' ').map((test) => `a is ${test}`),
+];
+
+describe('Jinja expressions @e2e', function () {
+  this.timeout(600_000);
+  it('have the text and the errors of Jinja2 for any JSON values', () => {
+    const pairs = fc.sample(fc.tuple(json.value, json.value), { numRuns: 400, seed: 0 });
+    const requests = pairs.flatMap(([a, b]) => [`{"a":${a},"b":${b}}`, `{"a":${a},"b":${a}}`]);
+    const loop = '{% for x in a %}{{ x }}{% if loop.index0 %}{% break %}{% endif %}{% else %}-{% endfor %}';
+    const templates = [loop, ...expressions.map((each) => `{{ ${each} }}`)].map((source) => ({ source, requests }));
+    const expected = renderInPython(install(), templates);
+    const differences = templates.flatMap(({ source }, template) => {
+      const at = requests.findIndex((request, each) => renderHere(source, request) !== expected[template]![each]);
+      return at < 0 ? [] : [[source, requests[at], renderHere(source, requests[at]!), expected[template]![at]]];
+    });
+    assert.deepEqual(differences, []);
+  });
+});
 
 describe("TRL's chat templates", function () {
   this.timeout(3_600_000);
@@ -258,7 +338,8 @@ describe("TRL's chat templates", function () {
         for (const [seed, name] of names.entries()) {
           const source = readFileSync(join(templates, `${name}.jinja`), 'utf8');
           const tokenizer = await tokenizerFor(join(folder, name), source);
-          const [refusal] = check(library, name, source, tokenizer, fc.sample(plans, { numRuns, seed }));
+          const values = fc.sample(fc.tuple(json.object, json.value), { numRuns, seed });
+          const [refusal] = check(library, name, source, tokenizer, fc.sample(plans, { numRuns, seed }), values);
           if (refusal !== undefined && !mayRefuse.some((pattern) => pattern.test(name)))
             problems.push(`${name}: ${refusal}`);
         }

@@ -2,7 +2,8 @@ import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Chat, commonLength } from './documents.ts';
 import { compileJinja, type Render } from './jinja.ts';
-import { type Message, reasoningKeys, splitReasoning } from './messages.ts';
+import { type Message, reasoningKeys, splitReasoning, type Turn } from './messages.ts';
+import { entriesOf, isTrue, strip, toJson, whiteSpace } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
 import { sourceOf } from './tokenizer.ts';
 
@@ -11,6 +12,14 @@ import { sourceOf } from './tokenizer.ts';
  * prompt, and its completion is what the template adds for the turn when that is the last message. A turn shares the
  * sequence of the next one if that one's prompt begins with its prompt and completion. If the template has rewritten
  * it, as Qwen3's removes earlier reasoning, it gets a sequence of its own.
+ *
+ * With ChatML, a chat of two messages has these parts:
+ *
+ *   <|im_start|>user\nHi<|im_end|>\n<|im_start|>assistant\nHello<|im_end|>\n
+ *   └──────────────────────── prompt ────────────────────┘└─ completion ──┘
+ *                                   └─ generation prompt ┘     └terminator┘
+ *
+ * Templates do not tell where they write a message. To find out, it is rendered with a sentinel character in its text.
  */
 
 /** Offsets into a text. The end is exclusive. */
@@ -55,7 +64,10 @@ const reasoningForms: ReasoningForm[] = [
 ];
 
 /** Unicode reserves these noncharacters for internal use. */
-const [mark, otherMark] = ['\ufdd0', '\ufdd1'];
+const sentinel = '\ufdd0';
+const hiddenThinkEnd = '\ufdd1';
+/** Unlike the sentinel, it is never escaped. */
+const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
 /** Each trained turn renders all messages before it. */
 const maxRenderedMessages = 1_000_000;
@@ -65,22 +77,20 @@ export class ChatTemplate {
   readonly #render: Render;
   readonly #tokenizer: Tokenizer;
   readonly #tokens: TemplateTokens;
-  readonly #words: ReadonlySet<string>;
+  readonly #readsToolCalls: boolean;
   #dialect: Dialect | undefined;
 
   /** @throws ProgramError if the template is not valid Jinja */
   constructor(source: string, tokenizer: Tokenizer, tokens: TemplateTokens = tokenizer) {
     try {
-      // A block keeps the tag's control of white space.
-      const untagged = source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
-      this.#render = compileJinja(untagged);
+      this.#render = compileJinja(withoutGenerationTags(source));
     } catch (cause) {
       const problem = `the chat template is invalid: ${(cause as Error).message}`;
       throw new ProgramError('badBatch', `${problem}; set chatTemplate to another one`, { cause });
     }
     this.#tokenizer = tokenizer;
     this.#tokens = tokens;
-    this.#words = new Set(source.match(/\w+/g));
+    this.#readsToolCalls = source.includes('tool_calls');
   }
 
   /** Like `apply_chat_template` of transformers. Throws if the template raises an error. */
@@ -88,6 +98,7 @@ export class ChatTemplate {
     try {
       return this.#render({
         tools: null,
+        documents: null,
         ...this.#tokens.specialTokens,
         ...variables,
         add_generation_prompt,
@@ -103,12 +114,40 @@ export class ChatTemplate {
     return this.#probe({}).endId;
   }
 
-  /** The keys of a chat's messages and its variables that the template never mentions. */
+  /** The variables of a chat, and the keys of its messages, on which its text does not depend. */
   unusedKeys({ turns, variables }: Chat): string[] {
-    const isUnused = (key: string) => !this.#words.has(key) && !/^(role|content|reasoning_content)$/.test(key);
-    const ofMessage = ({ message }: Chat['turns'][number]) =>
-      Object.keys(message).flatMap((key) => (isUnused(key) ? `${key} of ${message.role} messages` : []));
-    return [...Object.keys(variables).filter(isUnused), ...turns.flatMap(ofMessage)];
+    const keys = new Map<string, { role: string; key: string }>();
+    for (const { message } of turns)
+      for (const key of Object.keys(message).filter((each) => !/^(role|content|reasoning_content)$/.test(each)))
+        keys.set(`${key} of ${message.role} messages`, { role: message.role, key });
+    if (keys.size + Object.keys(variables).length === 0) return [];
+
+    const dialect = (this.#dialect ??= this.#probe(variables));
+    const messages = turns.map(({ message }) => inDialect(message, dialect));
+    const lastAnswer = messages.findLastIndex(({ role }) => role === 'assistant');
+    const textOf = (all: readonly Message[], given: Variables) =>
+      `${this.#tryRender(all, given)}${this.#tryRender(all.slice(0, lastAnswer), given, true)}`;
+    const text = textOf(messages, variables);
+    // A variable may equal the template's default, so its opposite is tried too.
+    const isUnusedVariable = (name: string) =>
+      [undefined, !isTrue(variables[name])].every(
+        (value) => textOf(messages, { ...variables, [name]: value }) === text,
+      );
+    const without = (role: string, key: string) =>
+      messages.map((message) => {
+        const { [key]: _, ...rest } = message;
+        return message.role === role ? (rest as Message) : message;
+      });
+    const unusedOfMessages = [...keys].filter(([, { role, key }]) => textOf(without(role, key), variables) === text);
+    return [...Object.keys(variables).filter(isUnusedVariable), ...unusedOfMessages.map(([name]) => name)];
+  }
+
+  #tryRender(...request: Parameters<ChatTemplate['render']>): string | undefined {
+    try {
+      return this.render(...request);
+    } catch {
+      return undefined;
+    }
   }
 
   /**
@@ -121,42 +160,51 @@ export class ChatTemplate {
     const isAnswer = turns.map(({ message }) => message.role === 'assistant');
     if (isAnswer.filter(Boolean).length * turns.length > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
-    const calling = this.#words.has('tool_calls') ? -1 : turns.findIndex(({ message }) => message.tool_calls);
+    const firstLostCall = this.#readsToolCalls ? -1 : turns.findIndex(({ message }) => message.tool_calls);
     const messages = turns.map(({ message }) => inDialect(message, dialect));
     const sequences: LabelledText[] = [];
-    // The message after the last trained turn, and the characters of all sequences.
-    let [next, length] = [0, 0];
+    let coveredMessages = 0;
+    let totalLength = 0;
     let suffix = '';
-    for (const [at, { message, isTrained }] of turns.entries()) {
-      if (!isAnswer[at] || !isTrained) continue;
-      if (calling >= 0 && calling <= at) throw leftOut(`the tool_calls of message ${calling + 1}`);
-      const generation = this.#generation(messages, at, message, variables);
+    for (const [answer, { message, isTrained }] of turns.entries()) {
+      if (!isAnswer[answer] || !isTrained) continue;
+      if (firstLostCall >= 0 && firstLostCall <= answer)
+        throw leftOut(`the tool_calls of message ${firstLostCall + 1}`);
+      const generation = this.#generation(messages, answer, message, variables);
       const { prompt, completion } = generation;
-      const open = sequences.at(-1);
-      const previous = open && beginsWith(prompt, open.text) ? sequences.pop() : undefined;
-      // A template may escape or edit a message, so one that does not occur is rendered again with a mark.
-      const offsetOf = (index: number) =>
-        this.render(marked(messages.slice(0, at), index), variables, true).indexOf(mark);
-      for (let index = next; index < at; index++)
-        if (!isAnswer[index] && prompt.lastIndexOf(turns[index]!.message.content.trim()) < 0 && offsetOf(index) < 0)
-          throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
-      let start = prompt.length;
-      // The first of the trained messages that lead to this turn.
-      const first = turns.findLastIndex((turn, index) => index < at && (isAnswer[index] || !turn.isTrained)) + 1;
-      if (trainsAllRoles && first < at)
-        start = first === 0 ? 0 : previous && first === next ? previous.text.length : Math.max(0, offsetOf(first));
+      const offsetInPrompt = (index: number) =>
+        this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
+      for (let index = coveredMessages; index < answer; index++) {
+        const { role, content } = turns[index]!.message;
+        // A template may escape or edit a message, so one that does not occur verbatim is found by the sentinel.
+        const isKept = isAnswer[index] || prompt.lastIndexOf(content.trim()) >= 0 || offsetInPrompt(index) >= 0;
+        if (!isKept) throw leftOut(`message ${index + 1} (${role})`);
+      }
+
+      const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences.at(-1)!.text);
+      const continued = continuesLast ? sequences.pop()! : { text: '', spans: [] };
+      const labelStart = () => {
+        const endsRun = (turn: Turn, index: number) => index < answer && (isAnswer[index] || !turn.isTrained);
+        const firstLabelled = trainsAllRoles ? turns.findLastIndex(endsRun) + 1 : answer;
+        if (firstLabelled === answer) return prompt.length;
+        if (firstLabelled === 0) return 0;
+        if (continuesLast && firstLabelled === coveredMessages) return continued.text.length;
+        return Math.max(0, offsetInPrompt(firstLabelled));
+      };
       const text = prompt + completion;
-      sequences.push({ text, spans: [...(previous?.spans ?? []), [start, text.length]] });
-      length += text.length - (previous?.text.length ?? 0);
-      if (length > 4 * maxRowBytes) throw new Error(`the chat's sequences exceed ${maxRowBytes >> 18} MiB; divide it`);
-      [next, suffix] = [at + 1, generation.suffix];
+      sequences.push({ text, spans: [...continued.spans, [labelStart(), text.length]] });
+      totalLength += text.length - continued.text.length;
+      if (totalLength > 4 * maxRowBytes)
+        throw new Error(`the chat's sequences exceed ${maxRowBytes >> 18} MiB; divide it`);
+      coveredMessages = answer + 1;
+      suffix = generation.suffix;
     }
     const last = sequences.at(-1);
-    if (last === undefined || isAnswer.includes(true, next)) return sequences;
+    if (last === undefined || isAnswer.includes(true, coveredMessages)) return sequences;
     // What follows the last answer stays, as in transformers.
-    const whole = next === turns.length ? last.text + suffix : this.render(messages, variables);
+    const whole = coveredMessages === turns.length ? last.text + suffix : this.render(messages, variables);
     if (!beginsWith(whole, last.text)) return sequences;
-    if (trainsAllRoles && turns.slice(next).every(({ isTrained }) => isTrained))
+    if (trainsAllRoles && turns.slice(coveredMessages).every(({ isTrained }) => isTrained))
       last.spans.push([last.text.length, whole.length]);
     last.text = whole;
     return sequences;
@@ -173,14 +221,14 @@ export class ChatTemplate {
     // DeepSeek-R1's template removes the reasoning even from the last turn, unless it does not recognize its end.
     if (hasReasoning && this.#dialect!.withReasoning === undefined)
       attempts.push(() => {
-        const content = messages[at]!.content.replaceAll('</think>', otherMark);
+        const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
         const hidden = this.#split(messages.with(at, { ...messages[at]!, content }), at, variables, true);
-        return hidden && { ...hidden, completion: hidden.completion.replaceAll(otherMark, '</think>') };
+        return hidden && { ...hidden, completion: hidden.completion.replaceAll(hiddenThinkEnd, '</think>') };
       });
     const calls = (original.tool_calls ?? []).flatMap(({ function: called }) => [
       called.name,
       // A template may escape a value, but not its words.
-      ...Object.entries<unknown>(called.arguments ?? {})
+      ...entriesOf(called.arguments ?? {})
         .flat()
         .flatMap((each) => (typeof each === 'string' ? (each.slice(0, 64).match(/\w+/g) ?? []) : [])),
     ]);
@@ -189,8 +237,10 @@ export class ChatTemplate {
     for (const attempt of attempts) {
       const generation = attempt();
       if (generation === undefined) continue;
-      const missing = Object.entries(parts).find(([, all]) => !all.every((part) => has(generation.completion, part)));
-      if (missing === undefined) return this.#stopped(generation);
+      const missing = Object.entries(parts).find(
+        ([, all]) => !all.every((part) => includesText(generation.completion, part)),
+      );
+      if (missing === undefined) return this.#withStopToken(generation);
       [lost] = missing;
     }
     throw leftOut(`the ${lost} of message ${at + 1}`);
@@ -202,24 +252,28 @@ export class ChatTemplate {
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
     // A greeting has no prompt, and many templates raise an error until the user has written.
     if (!messages.slice(0, at).some(({ role }) => role === 'user') && typeof messages[at]!.content === 'string') {
-      const text = this.render(messages.with(at, { role: 'assistant', content: mark }), variables);
+      const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
       const completion = messages[at]!.content + this.#dialect!.terminator;
-      if (text.includes(mark) && !messages[at]!.tool_calls) return { prompt: text.split(mark)[0]!, completion };
+      if (text.includes(sentinel) && !messages[at]!.tool_calls) return { prompt: text.split(sentinel)[0]!, completion };
     }
     const [prompt, whole] = renderBoth(messages);
     if (beginsWith(whole, prompt)) return { prompt, completion: whole.slice(prompt.length) };
     // The texts may differ much earlier: Mistral 7B has the system prompt only in a last message. So they are compared
     // from the previous message on.
-    const [cue, turn] = renderBoth(marked(messages, at - 1)).map((text) => text.slice(text.lastIndexOf(mark) + 1));
-    const { length } = commonStart(cue!, turn!);
-    const [prefilled, completion] = [cue!.slice(length), turn!.slice(length)];
+    const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
+      text.slice(text.lastIndexOf(sentinel) + 1),
+    );
+    const { length } = commonStart(promptTail!, wholeTail!);
+    // What only the generation prompt has, such as an opening `<think>`.
+    const prefilled = promptTail!.slice(length);
+    const completion = wholeTail!.slice(length);
     if (hasReasoning) return prefilled.trim() === '' ? { prompt, completion } : undefined;
     const isOpen = prefilled.trimEnd().endsWith('<think>') && !completion.includes('</think>');
     return { prompt, completion: (isOpen ? '\n</think>\n\n' : '') + completion };
   }
 
   /** A turn that the template does not end with a stop token gets EOS. */
-  #stopped({ prompt, completion: all }: Omit<Generation, 'suffix'>): Generation {
+  #withStopToken({ prompt, completion: all }: Omit<Generation, 'suffix'>): Generation {
     const { terminator, stops } = this.#dialect!;
     const suffix = all.endsWith(terminator + this.#dialect!.suffix) ? this.#dialect!.suffix : '';
     const completion = all.slice(0, all.length - suffix.length);
@@ -236,8 +290,8 @@ export class ChatTemplate {
   #probe(given: Variables): Dialect {
     const variables = { ...given, ...thinkingOn, tools: null };
     const user = { role: 'user', content: 'Hello' };
-    const assistant = { role: 'assistant', content: mark };
-    const parts = this.render([user, assistant, user, assistant], variables).split(mark);
+    const assistant = { role: 'assistant', content: sentinel };
+    const parts = this.render([user, assistant, user, assistant], variables).split(sentinel);
     if (parts.length !== 3) {
       const problem = "the chat template does not write the text of each of the assistant's messages exactly once";
       throw new ProgramError('badBatch', `${problem}; set chatTemplate to another one`);
@@ -254,13 +308,10 @@ export class ChatTemplate {
     const endId = endIdOf(terminator);
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
     const stopIds = [eosTokenId, endId, ...stopTokenIds].filter((id) => id !== undefined);
-    const shows = (fields: object) => {
-      try {
-        const text = this.render([user, { ...assistant, ...fields }], variables);
-        return text.includes(otherMark) && !text.includes('"thinking"');
-      } catch {
-        return false;
-      }
+    const isRendered = (fields: object) => {
+      const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
+      // A template that does not know a part prints the whole of it.
+      return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
       tool_calls: [{ id: 'call00000', type: 'function', function: { name: 'f', arguments: values } }],
@@ -270,25 +321,31 @@ export class ChatTemplate {
       suffix: last.slice(terminator.length),
       endId,
       stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
-      withReasoning: reasoningForms.find((form) => shows(form(otherMark, 'a'))),
-      hasTextArguments: !shows(calling({ a: otherMark })) && shows(calling(`{"a": "${otherMark}"}`)),
+      withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
+      hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
     };
   }
 }
+
+/** An empty block replaces each tag, and keeps its control of white space. */
+export const withoutGenerationTags = (source: string) =>
+  source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
 
 const leftOut = (part: string) => new Error(`the chat template leaves out ${part}, or changes it; ${advice}`);
 
 /** V8's `startsWith` compares one character at a time. */
 export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;
 
+const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
+
 /** Templates trim texts, and some normalize their line breaks. */
-function has(text: string, part: string): boolean {
-  return text.includes(part.trim()) || text.replaceAll(/\s/g, '').includes(part.replaceAll(/\s/g, ''));
+function includesText(text: string, part: string): boolean {
+  return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
 }
 
-/** With a mark at the start of one message. */
-function marked(messages: readonly Message[], index: number): Message[] {
-  return messages.map((each, at) => (at === index ? { ...each, content: mark + each.content } : each));
+/** With the sentinel at the start of one message. */
+function withSentinel(messages: readonly Message[], index: number): Message[] {
+  return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }
 
 /** The common prefix, without the start of a marker such as `<|end|>` in which the texts differ. */
@@ -303,7 +360,7 @@ function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialec
   const calls = hasTextArguments && {
     tool_calls: message.tool_calls?.map((call) => ({
       ...call,
-      function: { ...call.function, arguments: toJson({ value: call.function.arguments ?? {} }) },
+      function: { ...call.function, arguments: toJson(call.function.arguments ?? {}) },
     })),
   };
   const plain = { ...rest, ...(message.tool_calls && calls) } as Message;
@@ -313,6 +370,3 @@ function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialec
   const all = [given, reasoning].filter((each) => each !== '').join('\n');
   return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };
 }
-
-/** With the spaces of Python's `json.dumps`. */
-const toJson = compileJinja('{{ value | tojson }}');

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync } from 'node:fs';
+import { pathToFileURL } from 'node:url';
 import { fromPretrained } from '../../hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { DataServer } from '../testing/data-server.ts';
@@ -179,10 +180,6 @@ describe('Chats and completions', () => {
       [{ messages: [user, { ...assistant, weight: 0.5 }] }, /weight of message 2 is 0.5/],
       [{ messages: [{ ...user, content: [{ type: 'image' }] }, assistant] }, /only training on text/],
       [{ messages: [user, { from: 'function_call', value: '{"name":"f","arguments":"a"}' }] }, /are not an object/],
-      [
-        { messages: [user, { from: 'function_call', value: '{"name":"f","arguments":{"a":9007199254740993}}' }] },
-        /rounded/,
-      ],
       [{ ...good, tools: { name: 'a' } }, /column tools is not a list/],
       [{ ...good, chat_template_kwargs: [] }, /column chat_template_kwargs is not an object/],
       [{ text: 'a' }, /column messages is not a list/],
@@ -201,10 +198,14 @@ describe('Chats and completions', () => {
       ['{% if %}', /chat template is invalid/],
       ['{{ range(10 ** 10) }}', /range of more than/],
       ['{% set n = namespace(a=[1]) %}{% for i in range(40) %}{% set n.a = n.a + n.a %}{% endfor %}', /too large/],
+      [
+        '{% set n = namespace(a="a" * 9999) %}{% for i in range(60) %}{% set n.a = [n.a, n.a] %}{% endfor %}{{ n.a }}',
+        /too large/,
+      ],
       [each('{{ m.content }}{{ m.content }}.'), /exactly once/],
     ] as const)
       await assert.rejects(open(rows, { chatTemplate }), error);
-  });
+  }).timeout(60_000);
 
   /** The sequences of some rows, with their labels in brackets. */
   async function shown(rows: object[] | URL, options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
@@ -337,6 +338,32 @@ describe('Chats and completions', () => {
       'score of assistant messages',
     ]);
   });
+
+  it('list a column or a key that the template names, if the text does not depend on it', async () => {
+    // As in Phi-4-mini's template, only the tools of a message are written.
+    const chatTemplate = `{{ 'A' if fast is false }}${templateWith("{{ m.content }}{{ m['tools'] }}{{ f.name if f }}</s>")}`;
+    const messages = [{ ...user, name: 'Ann', tools: 'a' }, assistant];
+    const { unused } = await shown([{ messages, tools: [{}], chat_template_kwargs: { fast: true } }], { chatTemplate });
+    assert.deepEqual(unused, ['tools', 'name of user messages']);
+  });
+
+  it('keep the numbers and the order of keys that the JSON text of tools and arguments has', async () => {
+    const given = '{"b":1.0,"2":[5e-5,1E3,-0.0,9007199254740993],"items":{"__proto__":null}}';
+    const expected = '{"b": 1.0, "2": [5e-05, 1000.0, -0.0, 9007199254740993], "items": {"__proto__": null}}';
+    const call = (values: string) =>
+      `{"role":"assistant","weight":1.0,"tool_calls":[{"name":"f","arguments":${values}}]}`;
+    // A large file is tokenized by threads, which get a structured clone of each row.
+    for (const [values, padding] of [
+      [given, ''],
+      [JSON.stringify(given), ' '.repeat(300_000)],
+    ] as const) {
+      const row = `{"tools":[${given}],"0":1,"messages":[${JSON.stringify(user)},${call(values)}]}${padding}`;
+      const file = pathToFileURL(server.write('exact.jsonl', row));
+      const texts = await textsOf(file, { chatTemplate: `{{ tools[0] | tojson if tools }}${short}` });
+      assert.deepEqual(texts, [`${expected}u:cat</s>a:⟦f${expected}</s>⟧`]);
+    }
+    assert.deepEqual(await textsOf(fixture('tool-numbers.parquet')), ['u:a</s>a:⟦f{"count": 1, "scales": [1.0]}</s>⟧']);
+  }).timeout(60_000);
 
   it('use a system column in every format', async () => {
     const expected = 's:S</s>u:cat</s>a:⟦dog</s>⟧';

@@ -14,6 +14,7 @@ import {
   Cells,
   columnsOf,
   detectFormat,
+  exampleOf,
   labelOf,
   optionalColumns,
   type RowFormat,
@@ -29,6 +30,8 @@ import { sourceOf } from './tokenizer.ts';
 interface Description {
   /** Each file has one. */
   formats: TextFormat[];
+  /** See {@link RowFormat.hasChats}. */
+  hasChats: boolean;
   /** Without the corrupt ones. */
   numRows: number;
   /** The columns and keys that have no effect. */
@@ -45,6 +48,8 @@ interface Description {
 export interface Corpus extends CorpusIndex, Description {
   /** Ids with `labelBit`, or the path of a file with them. */
   tokens: Uint32Array | string;
+  /** For each row, 53 bits of a hash of its tokens and labels. 0 if it has none. */
+  rowHashes: Float64Array;
 }
 
 export interface CorpusRequest {
@@ -67,8 +72,8 @@ const rowsPerRequest = 128;
 const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 const maxUnusedNames = 64;
-/** Of a sequence in the index: its length, first label, row and kind. */
-const indexFields = 4;
+/** Of a sequence in the index: its length, first label, row and kind, and the two halves of its row's hash. */
+const indexFields = 6;
 
 /** Tokenizes the files, or finds the result in the cache. Corrupt rows are charged to the skip budget. */
 export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
@@ -113,7 +118,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
   const rows = new Uint32Array(new Uint8Array(readFileSync(join(folder, 'rows.bin'))).buffer);
-  return { ...description, ...indexOf(rows), tokens: join(folder, 'tokens.bin') };
+  return { ...description, ...indexOf(rows, description), tokens: join(folder, 'tokens.bin') };
 }
 
 function throttledProgress(): (rows: number) => void {
@@ -160,7 +165,8 @@ async function loadIntoMemory(request: CorpusRequest): Promise<Corpus> {
     tokens.push(moreTokens);
     rows.push(moreRows);
   });
-  return { ...description, ...indexOf(joined(rows, ArrayBuffer)), tokens: joined(tokens, SharedArrayBuffer) };
+  const index = indexOf(joined(rows, ArrayBuffer), description);
+  return { ...description, ...index, tokens: joined(tokens, SharedArrayBuffer) };
 }
 
 function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => ArrayBufferLike): Uint32Array {
@@ -173,7 +179,7 @@ function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => Ar
   return all;
 }
 
-function indexOf(entries: Uint32Array): CorpusIndex {
+function indexOf(entries: Uint32Array, { numRows }: Description): CorpusIndex & Pick<Corpus, 'rowHashes'> {
   const count = entries.length / indexFields;
   const field = (offset: number) => {
     const values = new Uint32Array(new SharedArrayBuffer(4 * count));
@@ -182,7 +188,10 @@ function indexOf(entries: Uint32Array): CorpusIndex {
   };
   const ends = new Float64Array(new SharedArrayBuffer(8 * count));
   for (let at = 0; at < count; at++) ends[at] = (ends[at - 1] ?? 0) + entries[indexFields * at]!;
-  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3) };
+  const rowHashes = new Float64Array(new SharedArrayBuffer(8 * numRows));
+  for (let at = 0; at < entries.length; at += indexFields)
+    rowHashes[entries[at + 2]!] = entries[at + 4]! * 2 ** 32 + entries[at + 5]!;
+  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes };
 }
 
 /** Reads, encodes and appends all rows in their order, with at most `maxPending` requests in flight. */
@@ -206,13 +215,13 @@ async function tokenize(
   type Queued = Row & { after: SkippedSample[] };
   const pending: { rows: Queued[]; format: TextFormat; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
+  let hasChats: boolean | undefined;
   let batch: Queued[] = [];
   let [checksum, done, numRows] = [0, 0, 0];
   const [formats, unused] = [new Set<TextFormat>(), new Set<string>()];
   const progress = throttledProgress();
   const labels = new Map<string, number>();
-  const labelIndexOf = (row: unknown) => {
-    const label = labelOf(new Cells(row, columns), columns.labels!);
+  const labelIndexOf = (label: string) => {
     if (!labels.has(label)) labels.set(label, labels.size);
     if (labels.size <= maxClasses) return labels.get(label)!;
     const problem = `column ${columns.labels!.column} has more than ${maxClasses} distinct values`;
@@ -221,7 +230,9 @@ async function tokenize(
 
   const flush = async (keep: number) => {
     if (batch.length > 0) {
-      const result = pool.encode({ rows: batch.map(({ value }) => value), format: format!, columns });
+      if (mayBeChat(format!)) hasChats ??= await findChat(files, columns);
+      const values = batch.map(({ value }) => value);
+      const result = pool.encode({ rows: values, format: format!, columns: { ...columns, hasChats } });
       pending.push({ rows: batch, format: format!, result });
       batch = [];
     }
@@ -237,9 +248,12 @@ async function tokenize(
           skip(new SampleError(file, position, each));
           return [];
         }
-        if (ofRows === 'classification') each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(value);
+        const label = ofRows === 'classification' ? labelOf(new Cells(value, columns), columns.labels!) : undefined;
+        // The index of a class differs between sources, so the hash has its name instead.
+        const hash = hashOf(each, label);
+        if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
-        index.push(...indexEntries(each, numRows++, ofRows));
+        index.push(...indexEntries(each, numRows++, ofRows, hash));
         return each.sequences;
       });
       for (const tokens of encoded) checksum = crc32(tokens, crc32(String(tokens.length), checksum));
@@ -289,13 +303,48 @@ async function tokenize(
   if (format === undefined) throw emptyDataset(files);
   if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!);
   checksum = crc32([...labels.keys()].join(), checksum);
-  return { formats: [...formats], numRows, unused: [...unused], checksum, labels: [...labels.keys()], skipped };
+  return { formats: [...formats], hasChats: hasChats === true, numRows, unused: [...unused], checksum, labels: [...labels.keys()], skipped };
 }
 
-function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: TextFormat): number[] {
+const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
+
+/** Whether any row of a format that may be plain text is a chat. This reads ahead, as it decides all such rows. */
+async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
+  // Corrupt rows are reported when they are tokenized.
+  const options = { columns: columnsOf(columns), sampleBy: 'line', skip() {} } as const;
+  let rowsLeft = columns.maxRows ?? Infinity;
+  return await withScope({ ...dataScope(), skip: options.skip }, async () => {
+    for (const file of files) {
+      let format: TextFormat | undefined;
+      for await (const { value } of readRows(file, options)) {
+        if (rowsLeft-- === 0) return false;
+        try {
+          format ??= detectFormat(value, columns);
+          const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
+          if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
+          // All rows of a Parquet file have the same columns and types.
+          const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
+          if (isDecided && rowsLeft === Infinity) break;
+        } catch {
+          // The row is corrupt.
+        }
+      }
+    }
+    return false;
+  });
+}
+
+function hashOf({ sequences }: EncodedRow, label = ''): [high: number, low: number] {
+  const hash = createHash('sha256').update(label);
+  for (const tokens of sequences) hash.update(Uint32Array.of(tokens.length)).update(tokens);
+  const digest = hash.digest();
+  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4)];
+}
+
+function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: TextFormat, hash: number[]): number[] {
   const kind = format === 'text' ? sequenceKinds.text : sequenceKinds.answers;
   const kindAt = (at: number) => (at < sequences.length - rejected ? kind : sequenceKinds.rejected);
-  return sequences.flatMap((tokens, at) => [tokens.length, firstLabelOf(tokens), row, kindAt(at)]);
+  return sequences.flatMap((tokens, at) => [tokens.length, firstLabelOf(tokens), row, kindAt(at), ...hash]);
 }
 
 function missingColumn([standard, name]: [string, string], { file, value }: Row): ProgramError {

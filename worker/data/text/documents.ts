@@ -1,6 +1,8 @@
+import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError, textOf } from '../../program/program-error.ts';
 import { flagOf, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
+import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
@@ -24,6 +26,8 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
   /** Only the first rows are read. Default: all. */
   maxRows?: number | undefined;
+  /** Whether prompts and answers that are plain text get the chat template, because other rows need it. */
+  hasChats?: boolean | undefined;
   /** For `classification`: the column of the class, and the values that it may have. */
   labels?: { column: string; allowed: readonly string[] | undefined };
 }
@@ -88,7 +92,7 @@ export class Cells {
   /** Does not count as a use. Undefined for null. */
   peek(column: string): unknown {
     const name = this.#nameOf(column);
-    return name === undefined ? undefined : (this.#row[name] ?? undefined);
+    return name === undefined ? undefined : unboxed(this.#row[name] ?? undefined);
   }
 
   has = (column: string): boolean => this.peek(column) !== undefined;
@@ -153,7 +157,8 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
 }
 
 /** Throws if the row does not have the format. */
-export function exampleOf(cells: Cells, format: TextFormat, { column, promptColumn, labels }: RowFormat): Example {
+export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat): Example {
+  const { column, promptColumn, labels, hasChats = false } = options;
   if (format === 'classification') {
     labelOf(cells, labels!);
     return { kind: 'classified', text: cells.text(column ?? 'text') };
@@ -171,10 +176,10 @@ export function exampleOf(cells: Cells, format: TextFormat, { column, promptColu
       return chatOf(cells, alpacaPrompt(cells), turnsOf(cells, 'output', 'assistant'));
     case 'prompt-completion': {
       const completion = column ?? (cells.has('text') && !cells.has('completion') ? 'text' : 'completion');
-      return completionOf(cells, promptColumn ?? 'prompt', completion);
+      return completionOf(cells, promptColumn ?? 'prompt', completion, hasChats);
     }
     case 'preference':
-      return preferenceOf(cells);
+      return preferenceOf(cells, hasChats);
   }
 }
 
@@ -182,8 +187,8 @@ const messagesColumn = (cells: Cells) =>
   cells.has('conversations') && !cells.isMapped('messages') ? 'conversations' : 'messages';
 
 /** Only a chat can have a system prompt. */
-function completionOf(cells: Cells, prompt: string, completion: string): Document {
-  if (isChat(cells.peek(prompt)) || isChat(cells.peek(completion)) || cells.exists('system'))
+function completionOf(cells: Cells, prompt: string, completion: string, hasChats: boolean): Document {
+  if (hasChats || isChat(cells.peek(prompt)) || isChat(cells.peek(completion)) || cells.exists('system'))
     return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
   return { kind: 'completion', prompt: cells.text(prompt), text: cells.text(completion) };
 }
@@ -210,23 +215,24 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
 }
 
 /** As in TRL, answers that begin alike have their prompt in that beginning, unless a column of their type has it. */
-function preferenceOf(cells: Cells): Example {
-  if (JSON.stringify(cells.peek('chosen')) === JSON.stringify(cells.peek('rejected')))
+function preferenceOf(cells: Cells, hasChats: boolean): Example {
+  if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
     throw cells.error('chosen', 'is missing, or equals the column rejected');
   const pair = (of: (column: string) => Document) =>
     ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
   if (isChat(cells.peek('chosen')) && !isChat(cells.peek('prompt'))) {
     const [chosen, rejected] = ['chosen', 'rejected'].map((name) =>
-      turnsOf(cells, name, 'assistant').map((each) => JSON.stringify(each.message)),
+      turnsOf(cells, name, 'assistant').map((each) => toJson(each.message)),
     );
     const end = commonLength(chosen!, rejected!);
     if (end > 0)
       return pair((name) => chatOf(cells, turnsOf(cells, name).slice(0, end), turnsOf(cells, name).slice(end)));
   }
-  if (cells.has('prompt')) return pair((name) => completionOf(cells, 'prompt', name));
+  if (cells.has('prompt')) return pair((name) => completionOf(cells, 'prompt', name, hasChats));
   const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, turnsOf(cells, name, 'assistant')));
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
   if (cells.has('instruction')) return after(alpacaPrompt(cells));
+  if (hasChats) throw new Error('the row has no prompt, which it needs because other rows are chats');
   const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (isChat(cells.peek(name)) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
   if (prompt === '') throw new Error('the row has no prompt: it lacks that column, and the answers do not begin alike');
@@ -263,14 +269,18 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   else if (first.role !== 'system' && cells.peek('system'))
     turns.unshift({ message: { role: 'system', content: cells.text('system') }, isTrained });
   const others = jsonOf(cells.get('chat_template_kwargs')) ?? {};
-  if (!isObject(others)) throw cells.error('chat_template_kwargs', 'is not an object');
+  if (!isDict(others)) throw cells.error('chat_template_kwargs', 'is not an object');
   // ShareGPT lists only the functions' schemas.
   const isBare = (tool: unknown) => cells.has('conversations') && isObject(tool) && !('function' in tool);
   const tools = cells
     .list('tools')
     .map(jsonOf)
     .map((tool) => (isBare(tool) ? { type: 'function', function: tool } : tool));
-  return { kind: 'chat', turns, variables: { ...(tools.length > 0 && { tools }), ...others } };
+  return {
+    kind: 'chat',
+    turns,
+    variables: { ...(tools.length > 0 && { tools }), ...Object.fromEntries(entriesOf(others)) },
+  };
 }
 
 /** A tokenizer needs hundreds of bytes for each character of the word that it is merging. */

@@ -1,238 +1,299 @@
 import * as library from '@huggingface/jinja';
+import {
+  attributeOf,
+  type Callable,
+  filters,
+  globals,
+  itemOf,
+  type Keywords,
+  lookUp,
+  operators,
+  slice,
+  tests,
+} from './jinja-builtins.ts';
+import {
+  checkLength,
+  countStep,
+  type Dict,
+  entriesOf,
+  float,
+  isTrue,
+  itemsOf,
+  Namespace,
+  str,
+  Tuple,
+  typeOf,
+  withStepLimit,
+} from './python-values.ts';
+
+/*
+ * The library parses a template, and this file evaluates its syntax tree. The library's own interpreter has the
+ * semantics of JavaScript: it prints, compares, adds and iterates values differently than Jinja2, and has no limits.
+ */
+
+type Identifier = { type: 'Identifier'; value: string };
+type Keyword = { type: 'KeywordArgumentExpression'; key: Identifier; value: Expression };
+type Argument = Expression | Keyword | { type: 'SpreadExpression' | 'KeywordSpreadExpression'; argument: Expression };
+type Call = { type: 'CallExpression'; callee: Expression; args: Argument[] };
+type Slice = { type: 'SliceExpression'; start?: Expression; stop?: Expression; step?: Expression };
+type Member = { type: 'MemberExpression'; object: Expression; property: Expression | Slice; computed: boolean };
+type Expression =
+  | Identifier
+  | Call
+  | { type: 'StringLiteral' | 'IntegerLiteral' | 'FloatLiteral'; value: string | number }
+  | { type: 'ArrayLiteral' | 'TupleLiteral'; value: Expression[] }
+  | { type: 'ObjectLiteral'; value: Map<Expression, Expression> }
+  | Member
+  | { type: 'UnaryExpression'; operator: { value: string }; argument: Expression }
+  | { type: 'BinaryExpression'; operator: { value: string }; left: Expression; right: Expression }
+  | { type: 'FilterExpression'; operand: Expression; filter: Identifier | Call }
+  | { type: 'TestExpression'; operand: Expression; test: Identifier; negate: boolean }
+  | { type: 'SelectExpression'; lhs: Expression; test: Expression }
+  | { type: 'Ternary'; condition: Expression; trueExpr: Expression; falseExpr: Expression };
+type For = { type: 'For'; loopvar: Expression; iterable: Expression; body: Statement[]; defaultBlock: Statement[] };
+type Statement =
+  | Expression
+  | For
+  | { type: 'If'; test: Expression; body: Statement[]; alternate: Statement[] }
+  | { type: 'Set'; assignee: Expression; value: Expression | null; body: Statement[] }
+  | { type: 'Macro'; name: Identifier; args: (Identifier | Keyword)[]; body: Statement[] }
+  | { type: 'CallStatement'; call: Call; callerArgs: (Identifier | Keyword)[] | null; body: Statement[] }
+  | { type: 'FilterStatement'; filter: Identifier | Call; body: Statement[] }
+  | { type: 'Break' | 'Continue' | 'Comment' };
 
 /** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
-interface Jinja {
-  Template: new (source: string) => { parsed: unknown };
-  Environment: new (parent?: unknown) => Scope;
-  Interpreter: new (
-    environment: unknown,
-  ) => {
-    run(program: unknown): { value: string };
-    evaluate(node: Node | undefined, environment: unknown): Value;
-    renderFor(node: Node, environment: unknown): string;
-    renderBlock(body: Node[], environment: unknown): string;
-    applyFilter(operand: Value, filter: Node, environment: unknown): Value;
-  };
-}
-interface Scope {
-  set(name: string, value: unknown): Value;
-  setVariable(name: string, value: Value): void;
-  lookupVariable(name: string): Value;
-  tests: Map<unknown, (operand: Value) => boolean>;
-}
-interface Node
-  extends Partial<Record<'left' | 'right' | 'operator' | 'object' | 'property' | 'operand' | 'test', Node>> {
-  computed?: boolean;
-  negate?: boolean;
-  /** The result of {@link compile}. */
-  run?: Run;
-  type: string;
-  value?: unknown;
-  callee?: { value?: unknown; object?: Node; property?: Node };
-  args?: Node[];
-  body?: Node[];
-}
-interface Value {
-  type: string;
-  value?: { length?: number } | null;
-  __bool__(): Value;
-  /** Of `loop`, whose `value` is a Map that the library builds anew in each iteration. */
-  iteration?: number;
-  length?: number;
-}
-const { Template, Environment, Interpreter } = library as unknown as Jinja;
-
-/** The limit of Jinja's own sandbox. */
-const maxRange = 100_000;
-const maxEvaluations = 10_000_000;
-const maxStringLength = 1 << 25;
-
-const loopBodies = new WeakSet<Node[]>();
-/** A chat is rendered once for each of its turns, so its messages and tools are converted and serialized only once. */
-const [converted, serialized] = [new WeakMap<object, Value>(), new WeakMap<Value, Value>()];
-
-/** A template comes with a model, and may be a stranger's. This also corrects where the library differs from Jinja2. */
-class BoundedInterpreter extends Interpreter {
-  #evaluations = 0;
-
-  override evaluate(node: Node | undefined, environment: unknown): Value {
-    this.count();
-    return node === undefined
-      ? super.evaluate(node, environment)
-      : (node.run ??= compile(node))(this, environment as Scope);
-  }
-
-  count(): void {
-    if (++this.#evaluations > maxEvaluations) throw new RangeError(`it takes more than ${maxEvaluations} steps`);
-  }
-
-  checked(result: Value): Value {
-    if ((result.value?.length ?? 0) > (Array.isArray(result.value) ? maxRange : maxStringLength))
-      throw new RangeError('it builds a value that is too large');
-    return result;
-  }
-
-  interpret(node: Node, environment: unknown): Value {
-    return this.checked(this.#strip(node, environment) ?? super.evaluate(node, environment));
-  }
-
-  override renderFor(node: Node, environment: unknown): string {
-    loopBodies.add(node.body!);
-    return super.renderFor(node, environment);
-  }
-
-  /** In the library, an iteration would see the variables of the one before, such as another turn's reasoning. */
-  override renderBlock(body: Node[], environment: unknown): string {
-    return super.renderBlock(body, loopBodies.has(body) ? new Environment(environment) : environment);
-  }
-
-  override applyFilter(operand: Value, filter: Node, environment: unknown): Value {
-    if (filter.value === 'tojson' && operand.value instanceof Map) {
-      if (!serialized.has(operand)) serialized.set(operand, super.applyFilter(operand, filter, environment));
-      return serialized.get(operand)!;
-    }
-    if (filter.value === 'string' && !/String|Undefined/.test(operand.type)) return convert(this.#repr(operand));
-    // The library lacks this filter, which Qwen3-Coder's template has.
-    if (filter.callee?.value !== 'reject' || filter.args?.[0]?.value !== 'in')
-      return super.applyFilter(operand, filter, environment);
-    const excluded = new Set((this.evaluate(filter.args[1], environment).value as Value[]).map(({ value }) => value));
-    const kept = (operand.value as Value[]).filter(({ value }) => !excluded.has(value));
-    return like(operand, kept);
-  }
-
-  /** Like Python's, in which Qwen3.5 writes arguments and SmolLM3 tools. The library gives JSON or an error. */
-  #repr({ value }: { value?: unknown }): string {
-    this.count();
-    if (Array.isArray(value)) return `[${value.map((each) => this.#repr(each)).join(', ')}]`;
-    const entry = ([key, each]: [string, Value]) => `${this.#repr(convert(key))}: ${this.#repr(each)}`;
-    if (value instanceof Map) return `{${Array.from(value, entry).join(', ')}}`;
-    if (typeof value === 'number') return String(value);
-    if (typeof value !== 'string') return value === true ? 'True' : value === false ? 'False' : 'None';
-    const escaped = JSON.stringify(value).slice(1, -1).replaceAll('\\"', '"');
-    return value.includes("'") && !value.includes('"') ? `"${escaped}"` : `'${escaped.replaceAll("'", "\\'")}'`;
-  }
-
-  /** The library ignores the argument of `strip`, `lstrip` and `rstrip`, and removes all white space. */
-  #strip(node: Node | undefined, environment: unknown): Value | undefined {
-    const method = node?.callee?.property?.value;
-    if (node?.args?.length !== 1 || (method !== 'strip' && method !== 'lstrip' && method !== 'rstrip'))
-      return undefined;
-    const receiver = this.evaluate(node.callee!.object, environment);
-    const [text, characters] = [receiver.value, this.evaluate(node.args[0], environment).value];
-    if (typeof text !== 'string' || typeof characters !== 'string') return undefined;
-    const stripped = new Set(characters.split(''));
-    let [start, end] = [0, text.length];
-    if (method !== 'rstrip') while (start < end && stripped.has(text[start]!)) start++;
-    if (method !== 'lstrip') while (start < end && stripped.has(text[end - 1]!)) end--;
-    return like(receiver, text.slice(start, end));
-  }
-}
-
-/** The library does not export the classes of its values. */
-const like = (model: Value, value: unknown) => new (model.constructor as new (value: unknown) => Value)(value);
-const emptyList = new Environment().set('list', []);
-
-const [no, yes, zero] = [convert(false), convert(true), convert(0)];
-
-type Run = (interpreter: BoundedInterpreter, scope: Scope) => Value;
-/** Lets the library finish an expression whose operands have been evaluated. */
-const known = (value: Value): Node => ({ type: '', run: () => value });
-
-/** A chat takes a number of evaluations that is quadratic in its length, so the common ones bypass the library. */
-function compile(node: Node): Run {
-  const interpret: Run = (interpreter, scope) => interpreter.interpret(node, scope);
-  const { type, operator, property, computed } = node;
-  const name = String((operator ?? property ?? node.test ?? node).value);
-  switch (type) {
-    case 'StringLiteral':
-    case 'IntegerLiteral':
-      return known(convert(node.value)).run!;
-    case 'Identifier':
-      return (_, scope) => scope.lookupVariable(name);
-    case 'TestExpression': {
-      const [operand, test, negate] = [node.operand, globalScope.tests.get(name), node.negate === true];
-      return test
-        ? (interpreter, scope) => (test(interpreter.evaluate(operand, scope)) === negate ? no : yes)
-        : interpret;
-    }
-    case 'MemberExpression': {
-      if (property!.type !== (computed ? 'StringLiteral' : 'Identifier')) return interpret;
-      const run = compile(node.object!);
-      return (interpreter, scope) => {
-        interpreter.count();
-        const object = run(interpreter, scope);
-        const { iteration } = object;
-        if (iteration !== undefined && name === 'index0') return like(zero, iteration);
-        if (iteration !== undefined && (name === 'first' || name === 'last'))
-          return iteration === (name === 'first' ? 0 : object.length! - 1) ? yes : no;
-        const found = object.value instanceof Map ? (object.value.get(name) as Value | undefined) : undefined;
-        return found ?? interpreter.interpret({ type, computed, property, object: known(object) } as Node, scope);
-      };
-    }
-    case 'BinaryExpression': {
-      if (!['and', 'or', '==', '!=', '+'].includes(name)) return interpret;
-      const [left, right] = [compile(node.left!), compile(node.right!)];
-      return (interpreter, scope) => {
-        interpreter.count();
-        const a = left(interpreter, scope);
-        if (name === 'and' || name === 'or')
-          return Boolean(a.__bool__().value) === (name === 'and') ? right(interpreter, scope) : a;
-        const b = right(interpreter, scope);
-        if (typeof a.value !== 'string' || typeof b.value !== 'string')
-          return interpreter.interpret({ type, operator, left: known(a), right: known(b) } as Node, scope);
-        if (name === '+') return interpreter.checked(like(a, a.value + b.value));
-        return (a.value === b.value) === (name === '==') ? yes : no;
-      };
-    }
-    default:
-      return interpret;
-  }
-}
-
-function convert(value: unknown): Value {
-  if (Array.isArray(value)) return like(emptyList, value.map(convert));
-  if (Object(value) !== value) return new Environment().set('value', value);
-  if (!converted.has(value as object)) converted.set(value as object, new Environment().set('value', value));
-  return converted.get(value as object)!;
-}
-
-/** With the real date, the tokens would differ between ranks and attempts. Llama 3 has the same default. */
-const fixedDate: Record<string, string> = { Y: '2024', m: '07', d: '26', b: 'Jul', B: 'July', H: '00', M: '00' };
-
-const globals = {
-  true: true,
-  false: false,
-  none: null,
-  True: true,
-  False: false,
-  None: null,
-  raise_exception: (message: string) => {
-    throw new Error(message);
-  },
-  strftime_now: (format: string) => format.replaceAll(/%(\w)/g, (code, letter: string) => fixedDate[letter] ?? code),
-  range: (first: number, second?: number, step = 1) => {
-    const [start, stop] = second === undefined ? [0, first] : [first, second];
-    const length = Math.ceil((stop - start) / step);
-    if (!(length <= maxRange)) throw new RangeError(`it has a range of more than ${maxRange} numbers`);
-    return Array.from({ length }, (_, at) => start + at * step);
-  },
+const { tokenize, parse } = library as unknown as {
+  tokenize: (source: string, options: { trim_blocks: boolean; lstrip_blocks: boolean }) => unknown;
+  parse: (tokens: unknown) => { body: Statement[] };
 };
 
-const globalScope = new Environment();
-for (const [name, value] of Object.entries(globals)) globalScope.set(name, value);
+class Scope {
+  readonly variables = new Map<string, unknown>();
+  readonly #parent: Scope | undefined;
+
+  constructor(parent?: Scope) {
+    this.#parent = parent;
+  }
+
+  get(name: string): unknown {
+    const value = this.variables.get(name);
+    return value !== undefined || this.variables.has(name) ? value : this.#parent?.get(name);
+  }
+}
+
+const constants = { true: true, false: false, none: null, True: true, False: false, None: null };
+const globalScope = new Scope();
+for (const [name, value] of [...globals, ...Object.entries(constants)]) globalScope.variables.set(name, value);
 
 export type Render = (variables: Readonly<Record<string, unknown>>) => string;
 
-/**
- * Parses a template with the settings and globals of transformers. Both it and its result throw on errors. An object
- * must not change once it has been rendered.
- */
+/** Parses a template with the settings and globals of transformers. Both it and its result throw on errors. */
 export function compileJinja(source: string): Render {
-  const { parsed } = new Template(source.replaceAll(/\r\n?/g, '\n'));
+  const { body } = parse(tokenize(source.replaceAll(/\r\n?/g, '\n'), { trim_blocks: true, lstrip_blocks: true }));
   return (variables) => {
-    const environment = new Environment(globalScope);
+    const scope = new Scope(globalScope);
     for (const [name, value] of Object.entries(variables))
-      if (!Object.hasOwn(globals, name)) environment.setVariable(name, convert(value));
-    return new BoundedInterpreter(environment).run(parsed).value;
+      if (!Object.hasOwn(constants, name)) scope.variables.set(name, value);
+    return withStepLimit(() => render(body, scope));
   };
+}
+
+interface Output {
+  text: string;
+}
+
+function render(body: readonly Statement[], scope: Scope): string {
+  const output = { text: '' };
+  execute(body, scope, output);
+  return output.text;
+}
+
+/** Returns the statement that ends an iteration early, if there is one. */
+function execute(body: readonly Statement[], scope: Scope, output: Output): 'Break' | 'Continue' | undefined {
+  for (const node of body) {
+    countStep();
+    switch (node.type) {
+      case 'Comment':
+        break;
+      case 'Break':
+      case 'Continue':
+        return node.type;
+      case 'If': {
+        const jump = execute(isTrue(evaluate(node.test, scope)) ? node.body : node.alternate, scope, output);
+        if (jump !== undefined) return jump;
+        break;
+      }
+      case 'For':
+        executeLoop(node, scope, output);
+        break;
+      case 'Set':
+        assign(node.assignee, node.value ? evaluate(node.value, scope) : render(node.body, new Scope(scope)), scope);
+        break;
+      case 'Macro':
+        scope.variables.set(node.name.value, macroOf(node.args, node.body, scope));
+        break;
+      case 'CallStatement':
+        output.text += str(call(node.call, scope, macroOf(node.callerArgs ?? [], node.body, scope)));
+        break;
+      case 'FilterStatement':
+        output.text += str(applyFilter(node.filter, render(node.body, new Scope(scope)), scope));
+        break;
+      default:
+        output.text += str(evaluate(node, scope));
+    }
+    checkLength(output.text.length, 'str');
+  }
+  return undefined;
+}
+
+function executeLoop({ loopvar, iterable, body, defaultBlock }: For, outer: Scope, output: Output): void {
+  const scopeWith = (item: unknown) => {
+    const scope = new Scope(outer);
+    assign(loopvar, item, scope);
+    return scope;
+  };
+  const items =
+    iterable.type === 'SelectExpression'
+      ? itemsOf(evaluate(iterable.lhs, outer)).filter((item) => isTrue(evaluate(iterable.test, scopeWith(item))))
+      : itemsOf(evaluate(iterable, outer));
+  const { length } = items;
+  if (length === 0) execute(defaultBlock, new Scope(outer), output);
+  const loop = new Namespace().set('length', length);
+  for (const [at, item] of items.entries()) {
+    countStep();
+    loop.set('index0', at).set('index', at + 1);
+    loop.set('revindex0', length - at - 1).set('revindex', length - at);
+    loop.set('first', at === 0).set('last', at === length - 1);
+    loop.set('previtem', at > 0 ? items[at - 1] : undefined).set('nextitem', items[at + 1]);
+    const scope = scopeWith(item);
+    scope.variables.set('loop', loop);
+    if (execute(body, scope, output) === 'Break') return;
+  }
+}
+
+function assign(target: Expression, value: unknown, scope: Scope): void {
+  if (target.type === 'Identifier') scope.variables.set(target.value, value);
+  else if (target.type === 'TupleLiteral') {
+    const items = itemsOf(value);
+    if (items.length !== target.value.length)
+      throw new TypeError(`cannot unpack ${items.length} values into ${target.value.length} variables`);
+    for (const [at, each] of target.value.entries()) assign(each, items[at], scope);
+  } else {
+    const namespace = target.type === 'MemberExpression' && !target.computed && evaluate(target.object, scope);
+    if (!(namespace instanceof Namespace))
+      throw new TypeError('only variables and attributes of a namespace can be set');
+    namespace.set(((target as Member).property as Identifier).value, value);
+  }
+}
+
+function macroOf(parameters: readonly (Identifier | Keyword)[], body: readonly Statement[], outer: Scope): Callable {
+  return (positional, keywords) => {
+    const scope = new Scope(outer);
+    const others = new Map(keywords);
+    scope.variables.set('caller', keywords.get('caller'));
+    scope.variables.set('varargs', Tuple.from(positional.slice(parameters.length))).set('kwargs', others);
+    others.delete('caller');
+    for (const [at, parameter] of parameters.entries()) {
+      const name = parameter.type === 'Identifier' ? parameter.value : parameter.key.value;
+      let value = at < positional.length ? positional[at] : keywords.get(name);
+      const isGiven = at < positional.length || others.delete(name);
+      if (!isGiven && parameter.type !== 'Identifier') value = evaluate(parameter.value, scope);
+      scope.variables.set(name, value);
+    }
+    return render(body, scope);
+  };
+}
+
+function evaluate(node: Expression, scope: Scope): unknown {
+  countStep();
+  switch (node.type) {
+    case 'Identifier':
+      return scope.get(node.value);
+    case 'StringLiteral':
+    case 'IntegerLiteral':
+      return node.value;
+    case 'MemberExpression': {
+      const { property } = node;
+      const object = evaluate(node.object, scope);
+      if (!node.computed) return attributeOf(object, (property as Identifier).value);
+      if (property.type !== 'SliceExpression') return itemOf(object, evaluate(property, scope));
+      const bound = (expression: Expression | undefined) => expression && evaluate(expression, scope);
+      return slice(object, bound(property.start), bound(property.stop), bound(property.step));
+    }
+    case 'BinaryExpression': {
+      const operator = node.operator.value;
+      const left = evaluate(node.left, scope);
+      if (operator === 'and') return isTrue(left) ? evaluate(node.right, scope) : left;
+      if (operator === 'or') return isTrue(left) ? left : evaluate(node.right, scope);
+      return bounded(lookUp(operators, 'operator', operator)(left, evaluate(node.right, scope)));
+    }
+    case 'UnaryExpression': {
+      const value = evaluate(node.argument, scope);
+      return node.operator.value === 'not' ? !isTrue(value) : operators.get(node.operator.value)!(0, value);
+    }
+    case 'TestExpression':
+      return lookUp(tests, 'test', node.test.value)(evaluate(node.operand, scope)) !== node.negate;
+    case 'FilterExpression':
+      return applyFilter(node.filter, evaluate(node.operand, scope), scope);
+    case 'CallExpression':
+      return call(node, scope);
+    case 'Ternary':
+      return evaluate(isTrue(evaluate(node.condition, scope)) ? node.trueExpr : node.falseExpr, scope);
+    case 'SelectExpression':
+      return isTrue(evaluate(node.test, scope)) ? evaluate(node.lhs, scope) : undefined;
+    case 'FloatLiteral':
+      return float(Number(node.value));
+    case 'ArrayLiteral':
+      return node.value.map((each) => evaluate(each, scope));
+    case 'TupleLiteral':
+      return Tuple.from(node.value, (each) => evaluate(each, scope));
+    case 'ObjectLiteral':
+      return new Map(Array.from(node.value, ([key, value]) => [evaluate(key, scope), evaluate(value, scope)]));
+  }
+}
+
+function bounded(value: unknown): unknown {
+  if (typeof value === 'string') checkLength(value.length, 'str');
+  else if (Array.isArray(value)) checkLength(value.length, 'list');
+  return value;
+}
+
+/** @param caller the body of a `call` block */
+function call({ callee, args }: Call, scope: Scope, caller?: Callable): unknown {
+  const target = evaluate(callee, scope);
+  if (typeof target !== 'function') {
+    const named = callee.type === 'MemberExpression' ? callee.property : callee;
+    throw new TypeError(
+      `it calls ${named.type === 'Identifier' ? named.value : typeOf(target)}, which is not a supported function`,
+    );
+  }
+  const [positional, keywords] = argumentsOf(args, scope);
+  return bounded((target as Callable)(positional, caller ? new Map(keywords).set('caller', caller) : keywords));
+}
+
+function applyFilter(filter: Identifier | Call, value: unknown, scope: Scope): unknown {
+  const name = filter.type === 'Identifier' ? filter.value : (filter.callee as Identifier).value;
+  const [positional, keywords] = argumentsOf(filter.type === 'Identifier' ? [] : filter.args, scope);
+  return bounded(lookUp(filters, 'filter', name)(value, positional, keywords));
+}
+
+function argumentsOf(nodes: readonly Argument[], scope: Scope): [readonly unknown[], Keywords] {
+  let positional: unknown[] = [];
+  const keywords = new Map<string, unknown>();
+  for (const node of nodes) {
+    switch (node.type) {
+      case 'KeywordArgumentExpression':
+        keywords.set(node.key.value, evaluate(node.value, scope));
+        break;
+      case 'KeywordSpreadExpression':
+        for (const [key, value] of entriesOf(evaluate(node.argument, scope) as Dict)) keywords.set(str(key), value);
+        break;
+      case 'SpreadExpression':
+        positional = positional.concat(itemsOf(evaluate(node.argument, scope)));
+        break;
+      default:
+        positional.push(evaluate(node, scope));
+    }
+  }
+  return [positional, keywords];
 }

@@ -1,10 +1,10 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { parseBoundedJson } from '../../io/json.ts';
 import { textOf } from '../../program/program-error.ts';
+import { type Dict, fromJson, isDict, unboxed } from './python-values.ts';
 
 /** In the form of transformers, whichever form the data has. */
 export interface ToolCall {
-  readonly function: { readonly name: string; readonly arguments?: Readonly<Record<string, unknown>> };
+  readonly function: { readonly name: string; readonly arguments?: Dict };
 }
 
 /** In the form of transformers, whichever form the data has. Other keys are passed on to the template. */
@@ -39,7 +39,7 @@ export const reasoningKeys = ['reasoning_content', 'reasoning', 'thinking'];
 
 /** Undefined for any other value, such as a weight of 0.5. A CSV cell is text. */
 export const flagOf = (value: unknown): boolean | undefined =>
-  flags.get(typeof value === 'string' ? value.toLowerCase() : value);
+  flags.get(typeof value === 'string' ? value.toLowerCase() : unboxed(value));
 
 const flags = new Map<unknown, boolean>([
   ...[true, 1, 'true', '1', '1.0'].map((value) => [value, true] as const),
@@ -138,21 +138,12 @@ function callOf(given: unknown, name: string): ToolCall {
   const other = parameters ?? args ?? input;
   if (!('arguments' in called) && other === undefined) return call as unknown as ToolCall;
   const values = jsonOf(called['arguments'] ?? other) ?? {};
-  if (!isObject(values))
-    throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
-  if (hasRoundedInteger(values))
-    throw new Error(`a tool call of ${name} has an integer above 2^53, which would be rounded; make it a string`);
+  if (!isDict(values)) throw new Error(`the arguments of a tool call of ${name} are not an object: ${textOf(values)}`);
   return { ...call, function: { ...called, name: called['name'], arguments: values } };
-}
-
-function hasRoundedInteger(value: unknown): boolean {
-  if (typeof value === 'object') return Object.values(value ?? {}).some(hasRoundedInteger);
-  // From 1e21 on, a number is written with an exponent, as it was in the data.
-  return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < 1e21;
 }
 
 /** Parses a list or an object that is given as text, as in a CSV cell. Undefined for null and for empty text. */
 export function jsonOf(cell: unknown): unknown {
   if (typeof cell !== 'string') return cell ?? undefined;
-  return /^\s*[[{]|^null$/.test(cell) ? (parseBoundedJson(cell) ?? undefined) : cell || undefined;
+  return /^\s*[[{]|^null$/.test(cell) ? (fromJson(cell) ?? undefined) : cell || undefined;
 }

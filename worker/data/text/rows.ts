@@ -1,11 +1,12 @@
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
 import type { Info } from 'csv-parse';
-import { parseBoundedJson } from '../../io/json.ts';
+import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../program/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from '../shards/block-reader.ts';
 import type { DataFile } from '../shards/files.ts';
+import { float, fromJson } from './python-values.ts';
 
 export const textExtensions = /\.(?:(txt|jsonl|json|csv)(\.gz)?|(parquet))$/;
 export const maxRowBytes = 16 << 20;
@@ -68,8 +69,14 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
         if (bytes === undefined) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
         const text = utf8.decode(bytes).replace(/\r$/, '');
         if (text.trim() === '') continue;
-        const value = format === 'txt' ? text : parseBoundedJson(text, maxSampleValues);
-        yield { file: name, position, value, bytes: bytes.length };
+        const value = format === 'txt' ? text : fromJson(text, maxSampleValues);
+        // The order of columns has no meaning.
+        yield {
+          file: name,
+          position,
+          value: value instanceof Map ? Object.fromEntries(value) : value,
+          bytes: bytes.length,
+        };
       } catch (error) {
         options.skip(new SampleError(name, position, error));
       }
@@ -82,8 +89,10 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
 
 async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): AsyncGenerator<Row> {
   const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
-  const present = (await readFooter(file))?.allColumns;
-  if (present === undefined) return;
+  const footer = await readFooter(file);
+  if (footer === undefined) return;
+  const present = footer.allColumns;
+  const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
   // The others are not read, but the summary lists them.
   const unread = Object.fromEntries(present.map((column) => [column, undefined]));
@@ -94,19 +103,27 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
       const row = rowAt(offset);
       if ('error' in row) skip(new SampleError(row.file, row.position, row.error));
       else {
-        const cells = Object.entries(row.value as object).map(([name, cell]) => [name, withoutNullFields(cell)]);
+        const cells = Object.entries(row.value as object).map(([name, cell]) => [
+          name,
+          asJson(cell, childOf(schema, name)),
+        ]);
         yield { file: row.file, position: row.position, value: { ...unread, ...Object.fromEntries(cells) }, bytes: 0 };
       }
     }
   }
 }
 
+const childOf = (type: SchemaTree | undefined, name: string) =>
+  type?.children.find(({ element }) => element.name === name);
+
 /** A Parquet struct has the fields of all rows, such as the arguments of all tool calls, with null for absent ones. */
-function withoutNullFields(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(withoutNullFields);
+function asJson(value: unknown, type: SchemaTree | undefined): unknown {
+  if (typeof value === 'number' && /^(FLOAT|DOUBLE)$/.test(type?.element.type ?? '')) return float(value);
+  // A list is a group with a repeated group, which has the element.
+  if (Array.isArray(value)) return value.map((each) => asJson(each, type?.children[0]?.children[0]));
   if (value?.constructor !== Object) return value ?? null;
   const present = Object.entries(value).filter(([, field]) => field !== null && field !== undefined);
-  return Object.fromEntries(present.map(([name, field]) => [name, withoutNullFields(field)]));
+  return Object.fromEntries(present.map(([name, field]) => [name, asJson(field, childOf(type, name))]));
 }
 
 /** The first line names the columns. `info.lines` is the last line of a record. */

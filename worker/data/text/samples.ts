@@ -30,6 +30,8 @@ export interface SampleOptions {
   includes?: (row: number) => boolean;
   /** Whether other rows of the corpus are trained, whose summary has a sample and the unused columns. */
   isHeldOut?: boolean;
+  /** Of validation data: how many of the selected rows are also trained. Default: none. */
+  trainedRows?: number;
 }
 
 /** Samples of one row each, or of one part of a long text. */
@@ -205,7 +207,7 @@ function report(
   first: () => Uint32Array,
   { unlabelled = 0, note, warning }: { unlabelled?: number; note?: string; warning?: string | undefined } = {},
 ) {
-  const { name, tokenizer, sequenceLength, includes = () => true, isHeldOut } = options;
+  const { name, tokenizer, sequenceLength, includes = () => true, isHeldOut, trainedRows = 0 } = options;
   const { kept, cut, dropped, longest, positions } = counts;
   let [numRows, untrained] = [0, 0];
   for (let row = 0, at = 0; row < corpus.numRows; row++) {
@@ -239,6 +241,7 @@ function report(
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
     `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
+    trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,
   ];
   const loss = ([fate, number]: [string, number]) =>
