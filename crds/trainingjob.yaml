@@ -511,7 +511,7 @@ spec:
                       default: true
                     sharding:
                       type: string
-                      description: "What the ranks divide among themselves. None: nothing, as with DDP. Optimizer: the float32 weights and the optimizer state, while each rank keeps a working copy in the compute precision. Hybrid: also the working copy, within each pod. Both cross the network once per update. Full: also the working copy, over all ranks (FSDP); it crosses the network in every micro-batch, and for several pods needs checkpoints on S3 or a shared volume. Auto chooses the plan within the budget that is predicted to be fastest at communication.bandwidth. It shards for speed only above a gain of 10 %, and uses Full over several pods only if nothing else fits. Sharding needs the XLA engine."
+                      description: "What the ranks divide among themselves. None: nothing, as with DDP. Optimizer: the float32 weights and the optimizer state, while each rank keeps a working copy in the compute precision. Hybrid: also the working copy, within each pod. Both cross the network once per update. Full: also the working copy, over all ranks (FSDP); it crosses the network in every micro-batch, and for several pods needs checkpoints on S3 or a shared volume. Auto chooses the plan within the budget that is predicted to be fastest at communication.bandwidth. It shards for speed only above a gain of 10 %, or to fit into the pod's host memory, and uses Full over several pods only if they share their storage. Sharding needs the XLA engine."
                       default: Auto
                       enum:
                         - Auto

@@ -14,6 +14,7 @@ export const warningConditions = {
   ModelReplaced: 'ProgressLost',
   RowsTruncated: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
+  LowHostMemory: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { replacement } from './recovery.ts';
+import { podResources } from './pod-resources.ts';
 import { trainingJobSpec } from './trainingjob.ts';
 import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
 import { reportedWarnings } from './warnings.ts';
@@ -59,6 +60,8 @@ export const workerConfig = z.strictObject({
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
+  /** Without it, the planner assumes enough host memory and shared storage. */
+  pod: podResources.optional(),
 });
 
 /** The config as written by the operator. */

@@ -218,7 +218,7 @@ describe('hayate @integration', () => {
   });
 
   it("plans a job's device, precision and memory without training", async () => {
-    const { status, out, err } = await run('plan', manifest('small', 'steps'), '--json');
+    const { status, out, err } = await run('plan', manifest('small', 'steps'), '--json', '--verbose');
     assert.equal(status, 0, err);
     const planned = JSON.parse(out) as { memory: Record<string, number>; [name: string]: unknown };
     assert.deepEqual(

@@ -38,15 +38,11 @@ describe('parseCommand', () => {
       kind: 'plan',
       files: ['a'],
       json: false,
-      bandwidth: 10e9,
-      latency: 50e-6,
     });
     assert.deepEqual(command('plan', 'a', '--json'), {
       kind: 'plan',
       files: ['a'],
       json: true,
-      bandwidth: 10e9,
-      latency: 50e-6,
     });
     assert.deepEqual(command('validate', 'a'), { kind: 'validate', files: ['a'] });
     const exported = { kind: 'export', source: 'a', output: '.', best: false, overwrite: false };
@@ -64,8 +60,8 @@ describe('parseCommand', () => {
     assert.equal(help('--version'), `${version}\n`);
   });
 
-  it('has defaults for all scaling options but the world size', () => {
-    const plan = { kind: 'plan', files: ['a'], json: false, bandwidth: 10e9, latency: 50e-6 };
+  it("leaves the link to the job's spec", () => {
+    const plan = { kind: 'plan', files: ['a'], json: false };
     assert.deepEqual(command('plan', 'a', '--world-size=8'), { ...plan, worldSize: [8] });
   });
 
@@ -125,7 +121,7 @@ describe('parseCommand', () => {
     assertUsageError('run', "missing required argument 'files'");
     assertUsageError('run a --json=yes', "unknown option '--json=yes'");
     assertUsageError('export a --best --step 1', "option '--step <n>' cannot be used with option '--best'");
-    assertUsageError('plan a --bandwidth 10Gbit/s', "option '--bandwidth <rate>' requires --world-size");
+    assertUsageError('plan a --step-ms 10', "option '--step-ms <n>' requires --world-size");
   });
 
   it('says which value an option expects', () => {

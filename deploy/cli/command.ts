@@ -147,12 +147,13 @@ function defineCommands(program: Command) {
       .addOption(set),
     plan: command(
       'plan',
-      'job.yaml --world-size 2,8,64 --bandwidth 25Gbit/s',
-      'Predict peak memory and step time without training',
-      "Prints each job's device, precision and peak memory per worker. If the workers' engine or GPU is not " +
-        'available on this machine, memory is estimated from tensor shapes and excludes kernel scratch memory.',
-      'With --gpu, plans for the memory of that GPU and estimates the compute time, on any machine. After npx hayate ' +
-        'install gpu, which needs no GPU, it also compiles the step and reports the memory that XLA needs.',
+      'job.yaml --gpu h100 --bandwidth 100Gbit/s',
+      'Predict whether a job fits and how long it takes, without training',
+      'Prints whether each job fits, its time per update and in total, and what limits it. It plans as the workers ' +
+        "do. If the workers' engine or GPU is not available on this machine, memory is estimated from tensor shapes.",
+      "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
+        'nodeSelector, or an H100. After npx hayate install gpu, which needs no GPU, --gpu also compiles the step and ' +
+        'reports the memory that XLA needs.',
       'With --world-size, also predicts the step time, its lower bound and the exposed communication time. It plans ' +
         'the sharding for each size, and says what would help a job that waits for the network. For a ' +
         "single world size without sharding, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +
@@ -166,29 +167,27 @@ function defineCommands(program: Command) {
         text.split(',').map(integer(1, maxWorldSize)),
       )
       .option('--gpus-per-node <n>', 'ranks on each node (default: workers.processesPerWorker)', integer(1))
-      .addOption(
-        new Option(
-          '--bandwidth <rate>',
-          "bandwidth of all of a node's network links in each direction, such as 25Gbit/s",
-        )
-          .argParser(bitsPerSecond)
-          .default(10e9, '10Gbit/s'),
+      .option(
+        '--bandwidth <rate>',
+        "bandwidth of all of a node's network links in each direction (default: communication.bandwidth, or 25Gbit/s)",
+        bitsPerSecond,
       )
       .option(
         '--intra-node-bandwidth <rate>',
-        'bus bandwidth within a node (default: 2960Gbit/s for GPUs, as with the NVLink of H100)',
+        "bus bandwidth within a node (default: that of the GPU's NVLink or PCIe)",
         bitsPerSecond,
       )
-      .addOption(new Option('--latency <time>', 'link latency, such as 2ms').argParser(seconds).default(50e-6, '50us'))
+      .option('--latency <time>', 'link latency, such as 2ms (default: 50us)', seconds)
       .option(
         '--step-ms <n>',
-        'compute time per step (default: estimated for --gpu, or measured on this machine)',
+        'compute time per step (default: measured on this machine, or estimated for a GPU that it lacks)',
         number('a positive number of milliseconds', (ms) => ms > 0),
       )
+      .option('--verbose', 'also show what the memory is used for, other plans, and the largest batch that fits')
       .addOption(json('job'))
       .action((_files, { worldSize }, plan) => {
         const dependent = plan.options
-          .filter((option) => !['world-size', 'json', 'set', 'gpu'].includes(option.name()))
+          .filter((option) => ['gpus-per-node', 'step-ms'].includes(option.name()))
           .find((option) => plan.getOptionValueSource(option.attributeName()) === 'cli');
         if (dependent && worldSize === undefined) plan.error(`option '${dependent.flags}' requires --world-size`);
       }),

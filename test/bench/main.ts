@@ -18,6 +18,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   memory: () => import('./memory.ts'),
   recovery: () => import('./recovery.ts'),
   nodes: () => import('./nodes/main.ts'),
+  planning: () => import('./planning/main.ts'),
   operator: () => import('./operator/main.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),

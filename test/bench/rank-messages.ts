@@ -2,7 +2,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { type Endpoint } from '@hayate/worker/communication/channels.ts';
 import type { ChannelsOptions } from '../../worker/communication/channels.ts';
 import type { AllReducePlan, LinkConstants } from '../../worker/communication/types.ts';
-import type { PlannerOptions } from '../../worker/compile/planner.ts';
+import type { PlannerOptions } from '../../worker/compile/plan-builder.ts';
 import type { BuildSummary } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';

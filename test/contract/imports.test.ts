@@ -17,7 +17,7 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|quantity|recovery|version|warnings)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|pod-resources|quantity|recovery|version|warnings)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|yielding))\.ts$/,
@@ -27,9 +27,9 @@ const pure = [
   /^operator\/trainingjob\/(desired|failure|phases)\//,
   /^worker\/engine\/(engine|attention-choice|gpu-models|tensor|kernel-call|computation|updates|nf4|generated\/nf4|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
-  /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|weight-names)\.ts$/,
+  /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|weight-names)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
-  /^worker\/compile\/(plan-step|planned-sharding|plan-counts|plan-target|update-operations|optimizer\/optimizer-steps)\.ts$/,
+  /^worker\/compile\/(machine|plan-step|planned-sharding|plan-counts|plan-target|update-operations|optimizer\/optimizer-steps)\.ts$/,
   /^worker\/memory\/(event|lifetimes|plan|ref-counts|explain|planned-reuse|profile)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,

@@ -2,10 +2,12 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { parse } from 'yaml';
+import { podResourcesOf } from '../../crds/pod-resources.ts';
 import { trainingJobSpec } from '../../crds/trainingjob.ts';
+import { updateSeconds } from '../../worker/compile/budget/estimate.ts';
 import { buildOptionsOf, hostBytes, planTraining } from '../../worker/compile/build.ts';
 import { budgetBytesOf, estimatedTarget } from '../../worker/compile/plan-target.ts';
-import { assumedUpdateSeconds } from '../../worker/compile/update-operations.ts';
+import { timeOfUpdate } from '../../worker/compile/update-operations.ts';
 import { gpuModelOf } from '../../worker/engine/gpu-models.ts';
 import { allowMissingWeights } from '../../worker/hugging-face/from-pretrained.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
@@ -13,7 +15,7 @@ import { parseParameters } from '../../worker/program/parameters.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 
-describe("README's job on 32 H100 @long", function () {
+describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);
   before(allowMissingWeights);
 
@@ -24,14 +26,14 @@ describe("README's job on 32 H100 @long", function () {
     const program = await loadBuiltin('causal-lm');
     const files = { model: path.join(root, 'test/gpu/qwen3-8b'), data: '/absent.jsonl' };
     const parameters = parseParameters(program, { ...spec.training.parameters, ...files, ...more });
-    const options = buildOptionsOf(spec, { worldSize: 32, ranksPerPod: 8 });
+    const options = buildOptionsOf({ ...spec, pod: podResourcesOf(spec) }, { worldSize: 32, ranksPerPod: 8 });
     const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf('NVIDIA H100'));
     const budgetBytes = budgetBytesOf(spec.memory, target);
     const planned = await planTraining({ ...options, program, parameters, budgetBytes }, target);
-    const { update } = planned;
+    const { update, machine } = planned;
     const podGiB = (8 * hostBytes(planned, 32)) / 2 ** 30;
     assert.ok(podGiB < 128, `${podGiB} GiB of host memory`);
-    return { ...update, seconds: assumedUpdateSeconds(update, { worldSize: 32, ranksPerHost: 8 }, 'gpu', 25e9) };
+    return { ...update, seconds: updateSeconds(timeOfUpdate([{ weight: 1, update }], machine)) };
   }
 
   it('crosses the network once per update', async () => {

@@ -89,7 +89,7 @@ describe('hayate plan --gpu without the plugin', () => {
   const bare = { PATH: env['PATH'], NODE_COMPILE_CACHE: env['NODE_COMPILE_CACHE'], XDG_CACHE_HOME: '/nonexistent' };
 
   it('gives an estimate that says so, and predicts scaling from the compute time of that GPU', async () => {
-    const { stdout } = await plan(bare, '--gpu RTX-4090 --world-size 2,4', ...small);
+    const { stdout } = await plan(bare, '--verbose --gpu RTX-4090 --world-size 2,4', ...small);
     assert.match(stdout, /device +rtx4090 with 23.0 GiB, .*not compiled: run npx hayate install gpu/);
     assert.match(stdout, /predicted peak per worker \(an estimate\)[^]*budget +20.7 GiB[^]*estimated for the rtx4090/);
   });
@@ -97,7 +97,7 @@ describe('hayate plan --gpu without the plugin', () => {
   it('fits Qwen3.5 9B with LoRA and 4,096 tokens into 40 GiB @long', async () => {
     const model = `training.parameters.model=${import.meta.dirname}/qwen3_5-9b`;
     const job = [model, 'training.parameters.lora={"targetModules":"all-linear"}', 'training.globalBatchSize=1'];
-    const { stdout } = await plan(bare, '--gpu a100-40gb', ...oneGpu, ...job);
+    const { stdout } = await plan(bare, '--verbose --gpu a100-40gb', ...oneGpu, ...job);
     assert.match(stdout, /besides 8953803264 that are frozen/);
     assert.ok(Number(/memory +(\S+) GiB predicted peak/.exec(stdout)?.[1]) <= 40, stdout);
   }).timeout(600_000);

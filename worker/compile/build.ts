@@ -1,16 +1,15 @@
 import { createHash } from 'node:crypto';
+import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
-import { allTensors, hasShardedWeights, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
-import { type Bucket, gradientBuckets } from '../communication/types.ts';
-import { feedSpecs } from '../data/batch.ts';
+import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
-import { queueSize } from '../data/queue.ts';
 import type { DataSource } from '../data/source.ts';
-import type { Engine } from '../engine/engine.ts';
+import type { Engine, ExecutableStore } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
+import { formatBytes } from '../format.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
@@ -21,18 +20,23 @@ import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
-import { communicationBytes, peakBytes } from './budget/peak.ts';
+import type { Candidate } from './budget/estimate.ts';
+import type { Machine } from './machine.ts';
+import { peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
+import { choosePlan } from './choose-plan.ts';
+import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
+import type { PlannerOptions } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import type { EvaluationPlan } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
-import { Planner, type PlannerOptions } from './planner.ts';
+import { Planner } from './planner.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
-import type { BuildSummary } from './summary.ts';
+import type { BuildSummary, Rivalry } from './summary.ts';
 import type { ModelledUpdate } from './update-operations.ts';
 
 export interface BuildRequest extends PlannerOptions {
@@ -47,13 +51,15 @@ export interface BuildRequest extends PlannerOptions {
   data?: DataSource;
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
+  /** Shares the result of the search between ranks and attempts. See `choosePlan`. */
+  choices?: ExecutableStore;
   /** Called before planning and compiling, which take much longer. */
   onTraced?: (model: SavedModel) => void;
 }
 
 /** The options of a {@link BuildRequest} that follow from a job's spec and its number of ranks. */
 export function buildOptionsOf(
-  { training, memory, communication }: Pick<WorkerConfig, 'training' | 'memory' | 'communication'>,
+  { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
   return {
@@ -66,6 +72,7 @@ export function buildOptionsOf(
     maxSkippedSteps: training.maxSkippedSteps,
     gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
     ranks,
+    pod,
   };
 }
 
@@ -91,8 +98,9 @@ export interface CompiledTraining {
   countEngine: Engine;
   plan: Plan;
   update: ModelledUpdate;
-  /** See `Planner.rivalOf`. */
-  rival: ModelledUpdate | undefined;
+  machine: Machine;
+  /** Only on rank 0. */
+  rivalry: Rivalry | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
@@ -141,12 +149,17 @@ export async function planTraining(
   const { optimizer, training } = planner.traces;
   const { graph: captured, described, objective } = training;
   request.onTraced?.(described.model);
-  const { globalNormBytes, evaluation, notes, choice, peakBytes: _, ...planned } = await planner.plan();
+  const chosen = await choosePlan(planner, request.choices);
+  const { globalNormBytes, evaluation, notes, note, estimate, rival, peakBytes: _, ...planned } = chosen;
+  const { machine, estimator } = planner;
+  const hasRival = estimate !== undefined && rival !== undefined && (request.rank ?? 0) === 0;
+  const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
   return {
     ...planned,
-    rival: await planner.rivalOf(planned.strategy),
+    machine,
+    rivalry: hasRival ? { machine, chosen: await contender(estimate), rival: await contender(rival) } : undefined,
     optimizer,
     optimizerCosts: optimizerCosts({
       optimizer,
@@ -158,7 +171,7 @@ export async function planTraining(
     captured,
     notes: [
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
-      ...(choice === undefined ? [] : [choice]),
+      ...(note === undefined ? [] : [note]),
     ],
     initializers: stateInitializers(training, optimizer),
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
@@ -182,31 +195,23 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
   return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
 }
 
-/** Allowance for Node.js, its threads and the engine's libraries. On a GPU they include CUDA and XLA's compiler. */
-const runtimeBytes = { cpu: 2 ** 30, gpu: 6 * 2 ** 30 };
-
-/** Host memory to request for one rank. It excludes what the program allocates itself, such as a dataset. */
+/** Host memory to request for one rank. See host-memory.ts. */
 export function hostBytes(planned: PlannedTraining, worldSize: number): number {
-  const layout = stateLayout(planned);
-  const stateBytes = totalBytes(allTensors(layout));
-  // At most two ranks hold the in-memory snapshot, but all pods have the same request.
-  const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
-  // Rank 0 holds one whole tensor while it exports sharded weights.
-  const largestBytes = allTensors(planned.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
-  const exportBytes = hasShardedWeights(layout) ? largestBytes : 0;
-  const allReducedBytes = gradientBuckets(planned.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0);
-  const gradientBytes = planned.sharding.kind === 'None' ? allReducedBytes : communicationBytes(planned.graph);
-  const engineBytes = planned.device === 'gpu' ? 0 : peakBytes(planned) + (worldSize === 1 ? 0 : gradientBytes);
-  return (
-    runtimeBytes[planned.device] + stateBytes + snapshotBytes + exportBytes + readAheadBytes(planned) + engineBytes
-  );
+  const step = { ...planned, countsAhead: planned.counts !== undefined };
+  const engineBytes = planned.device === 'cpu' ? peakBytes(planned) : 0;
+  return stateHostBytes(planned, worldSize) + stepHostBytes(step, worldSize) + engineBytes;
 }
 
-/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
-export function readAheadBytes(planned: PlannedTraining): number {
-  const { slots, bytes } = queueSize(feedSpecs(planned.graph));
-  const heldBatches = planned.counts === undefined ? 0 : 2 * (planned.optimizer.gradientAccumulationSteps ?? 1);
-  return bytes + (heldBatches * bytes) / slots;
+/** Says so if a pod needs more host memory than its spec states. */
+export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | undefined): string | undefined {
+  const { worldSize, ranksPerPod } = planned.machine;
+  const neededBytes = ranksPerPod * hostBytes(planned, worldSize);
+  // The allowance for the runtime is generous, so it alone is no reason to warn.
+  if (neededBytes - ranksPerPod * runtimeBytes[planned.device] <= (pod?.memoryBytes ?? Infinity)) return undefined;
+  return (
+    `a pod needs about ${formatBytes(neededBytes)} of host memory, but has ${formatBytes(pod!.memoryBytes!)}, ` +
+    'so it may be killed or evicted; raise the memory in the resources of workers.template'
+  );
 }
 
 /** Builds the summary that is sent to the main thread and the other ranks. */
@@ -236,7 +241,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     ),
     datasetSize: training.data.samples,
     operations: training.update.operations,
-    rival: training.rival,
+    rivalry: training.rivalry,
     work: estimateLayerCosts(graph, 1),
     allReducesEveryStep:
       (optimizer.gradientAccumulationSteps ?? 1) === 1 &&

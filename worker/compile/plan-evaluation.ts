@@ -1,3 +1,4 @@
+import type { EngineSettings } from '../engine/engine.ts';
 import { captureEvaluation, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph, ValueId } from '../graph/graph.ts';
 import type { CaptureRequest } from '../graph/model.ts';
@@ -6,6 +7,7 @@ import { planMemory, stepActions } from '../memory/plan.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
+import { defaultForwardSegments, type OutlineOptions } from './segments/outline.ts';
 import { type SegmentedInference, segmentInference } from './segments/segments.ts';
 
 /** The plan for evaluating one validation batch. */
@@ -28,12 +30,15 @@ export interface OrderedEvaluation {
   plan: (trained: Graph, bytesOf: PlanTarget['bytesOf']) => EvaluationPlan;
 }
 
-export function traceEvaluation(
+/** Traces the evaluation of the model whose training step is the given graph. */
+export async function traceEvaluation(
   request: CaptureRequest<unknown>,
-  { variables }: Graph,
+  { variables, repeats, layerCount }: Graph,
   { compiler }: PlanTarget,
 ): Promise<EvaluationGraph> {
-  return captureEvaluation({ ...request, fusedAttention: compiler !== undefined, largeWeights: 'deferred', variables });
+  const options = { fusedAttention: compiler !== undefined, largeWeights: 'deferred', variables } as const;
+  const { graph, metrics } = await captureEvaluation({ ...request, ...options });
+  return { graph: repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph, metrics };
 }
 
 /** Orders validation. `lossChunks` has no effect if a metric needs all logits at once. */
@@ -45,7 +50,7 @@ export function orderEvaluation(
 ): OrderedEvaluation {
   const chunked = chunkLoss(captured, lossChunks) ?? captured;
   const { graph, actions, idle, borrowed }: SegmentedInference = compiler
-    ? segmentInference(chunked, { precision: compiler.settings.precision, recycling: true }, gathers)
+    ? segmentInference(chunked, outlineOptions(chunked, compiler.settings), gathers)
     : { graph: chunked, actions: stepActions(chunked, [], { singleRank: false }) };
   const plan: OrderedEvaluation['plan'] = (trained, bytesOf) => {
     const request = { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling: true };
@@ -65,6 +70,10 @@ export function orderEvaluation(
     };
   };
   return { graph, plan };
+}
+
+function outlineOptions(graph: Graph, { device, precision }: EngineSettings): OutlineOptions {
+  return { precision, recycling: true, forwardSegments: defaultForwardSegments(graph, device, false) };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

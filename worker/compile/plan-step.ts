@@ -4,14 +4,17 @@ import type { Bucket } from '../communication/types.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
-import type { Graph, Node } from '../graph/graph.ts';
+import type { Graph, Node, Variable } from '../graph/graph.ts';
+import type { Action } from '../memory/event.ts';
 import { onePass, type Plan, planMemory, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
+import { type Speeds, secondsOfKernels } from './machine.ts';
 import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
 import { type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
-import { assumedSeconds, eagerCosts, segmentWork, stepTiming, type Timing, totalTime } from './recomputation/costs.ts';
+import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
+import { lossAccumulatorOf } from './rewrites/micro-batches.ts';
 import { shardableWeights, type WeightGathers } from './segments/all-gathers.ts';
 import { segmentTraining } from './segments/segments.ts';
 
@@ -47,9 +50,8 @@ export interface OrderedStep {
   /** Set if weights are sharded. */
   gathers?: WeightGathers | undefined;
   /** Of one micro-batch. */
-  timing: () => Timing;
-  /** At assumed speeds. */
-  secondsOf: (node: Node) => number;
+  recomputation: RecomputedWork;
+  secondsOf: (node: Node, speeds: Speeds) => number;
   /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
@@ -74,18 +76,19 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
       singleRank,
       recycling,
       microBatches,
+      resetLoss: resetsLoss(optimizer, options) ? [zeroing(lossAccumulatorOf(graph))] : undefined,
     };
     const planned = planStep({ ...request, passes });
     const withoutNorm = passes.all.length > 0 ? planStep({ ...request, passes: onePass }) : planned;
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
   };
-  const timing = () => {
-    const costs = eagerCosts(graph);
-    return stepTiming(captured, costs, totalTime(graph.nodes, costs) - totalTime(captured.nodes, costs), 0);
-  };
-  const secondsOf = (node: Node) => assumedSeconds(segmentWork(graph, [node], eagerCosts(graph)), 'cpu');
-  const sharding = { kind: 'None', shards: 1, frozenShards: 1, weights: new Set<string>() } as const;
-  return { graph, buckets, sharding, timing, secondsOf, plan };
+  const costs = eagerCosts(graph);
+  // A copy of a forward node writes values that the captured graph does not have.
+  const copies = graph.nodes.filter(({ outputs: [output = -1] }) => output >= captured.values.length);
+  const forward = graph.nodes.filter(({ role }) => role === 'forward');
+  const recomputation = { forward: forward.map(costs.workOf), recomputed: copies.map(costs.workOf) };
+  const secondsOf = (node: Node, speeds: Speeds) => secondsOfKernels([costs.workOf(node)], speeds);
+  return { graph, buckets, sharding: plannedSharding(captured, 'None', undefined), recomputation, secondsOf, plan };
 }
 
 /** For an engine that compiles. */
@@ -98,11 +101,10 @@ export function segmentedStep(
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
-  const [shards, frozenShards] = [kind === 'None' ? 1 : worldSize, workingShards(kind, ranks)];
-  const weights = kind === 'None' ? new Set<string>() : shardableWeights(captured, frozenShards > 1);
+  const sharding = plannedSharding(captured, kind, ranks);
   const accumulates = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
-  const regathered = frozenShards === 1 ? 1 : (options.regathered ?? 0);
+  const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
   const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
@@ -116,17 +118,33 @@ export function segmentedStep(
     recomputation,
     allReduce,
     sharding: kind === 'None' ? undefined : { kind, worldSize, ranksPerPod, gradientType, regathered, accumulates },
-    shardedWeights: weights,
+    shardedWeights: sharding.weights,
     skipsNonFinite,
+    resetsLoss: resetsLoss(optimizer, options),
   });
   const { graph, buckets, gathers } = step;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
     plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
     globalNormBytes: 0,
   });
-  const secondsOf = ({ id }: Node) => assumedSeconds(step.work[id]!, device);
-  const sharding = { kind, shards, frozenShards, weights };
-  return { graph, buckets, sharding, gathers, timing: step.timing, secondsOf, plan };
+  const secondsOf = ({ id }: Node, speeds: Speeds) => speeds.segmentSeconds + secondsOfKernels(step.work[id]!, speeds);
+  return { graph, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
+}
+
+/** What a kind of sharding divides among the ranks. */
+export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
+  if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
+  const frozenShards = workingShards(kind, ranks);
+  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights: shardableWeights(captured, frozenShards > 1) };
+}
+
+/** See `StepVariants.resetLoss`. */
+function resetsLoss({ gradientAccumulationSteps = 1 }: OptimizerOptions, { microBatches = 1 }: StepOptions): boolean {
+  return gradientAccumulationSteps > 1 && microBatches > 1;
+}
+
+function zeroing({ index, value }: Variable): Action {
+  return { kind: 'accumulate', variable: index, value, isLast: true };
 }
 
 function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {

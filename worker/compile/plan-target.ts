@@ -1,6 +1,6 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import { type Compiler, computationOf, type Engine, type EngineSettings } from '../engine/engine.ts';
-import { allocatorFraction, type GpuModel } from '../engine/gpu-models.ts';
+import { allocatorFraction, type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
 import type { Graph, Node, Value } from '../graph/graph.ts';
 import { estimateSegmentBytes } from './segments/estimate-bytes.ts';
 
@@ -10,6 +10,8 @@ export interface PlanTarget {
   bytesOf: (graph: Graph) => (node: Node) => number;
   /** Set if the step runs as compiled segments. */
   compiler?: Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> | undefined;
+  /** Undefined for CPUs, and for a GPU of an unknown model. */
+  gpu?: GpuModel | undefined;
   /** The limit of a GPU's allocator. */
   capacityBytes?: number | undefined;
   /** `bytesOf` does not come from the engine. */
@@ -20,6 +22,7 @@ export function targetOf(engine: Engine): PlanTarget {
   return {
     bytesOf: (graph) => nodeBytes(engine, graph),
     compiler: engine.compiler,
+    gpu: engine.allReduce && gpuModelOf(engine.allReduce.device),
     capacityBytes: engine.deviceMemory()?.limit || undefined,
   };
 }
@@ -66,7 +69,7 @@ export function estimatedTarget(
   const computeCapability = settings.device === 'cpu' ? 0 : (gpu?.computeCapability ?? 9);
   const compiler = { settings, computeCapability, compile: () => Promise.resolve([]), unload: () => {} };
   const capacityBytes = gpu && Math.floor(allocatorFraction * gpu.memoryBytes);
-  return { ...eager, compiler, capacityBytes, bytesOf: estimatedBytes({ ...eager, compiler }) };
+  return { ...eager, compiler, gpu, capacityBytes, bytesOf: estimatedBytes({ ...eager, compiler }) };
 }
 
 /** Peak bytes that `engine` allocates while running a node of `graph`. */

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { openEngine } from '../engine/open.ts';
+import { fromConfig } from '../hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
-import { hostBytes, planTraining } from './build.ts';
+import { type BuildRequest, hostBytes, hostMemoryProblem, planTraining } from './build.ts';
 import { budgetBytesOf, estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
-import { Planner, type PlannerOptions } from './planner.ts';
+import { Planner } from './planner.ts';
 
 const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
 const [worldSize, layers, units] = [4, 8, 256];
@@ -22,7 +23,7 @@ const program: TrainingProgram = {
   data: () => ({ numSamples: 1, x: new Float32Array(units), y: new Float32Array(units) }),
 };
 
-function plan(options: Partial<PlannerOptions>, target: PlanTarget = gpu, trained = program) {
+function plan(options: Partial<BuildRequest>, target: PlanTarget = gpu, trained = program) {
   const ranks = { worldSize } as const;
   const request = { program: trained, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks };
   return planTraining({ ...request, ...options }, target);
@@ -32,7 +33,7 @@ describe('Planner', function () {
   this.timeout(60_000);
 
   /** The peak of a sharding in its smallest form. */
-  const smallestBytes = async (options: Partial<PlannerOptions>) =>
+  const smallestBytes = async (options: Partial<BuildRequest>) =>
     peakBytes(await plan({ forwardSegments: layers, regathered: 1, ...options }));
 
   it('shards as little as the budget requires, unless that is forbidden', async () => {
@@ -111,12 +112,74 @@ describe('Planner', function () {
   it('does not suggest a budget that exceeds the GPU', async () => {
     await assert.rejects(
       plan({ budgetBytes: 2 ** 20 }, { ...gpu, capacityBytes: 2 ** 21 }),
-      /; a rank can allocate at most 2\.00 MiB, so use a larger GPU, /,
+      /; a rank can allocate at most 2\.00 MiB, so use a larger GPU/,
     );
   });
 
   it('suggests LoRA if the weights and optimizer state alone exceed the budget', async () => {
-    await assert.rejects(plan({ budgetBytes: 2 ** 20 }), /train fewer weights with LoRA, .* QLoRA/);
+    await assert.rejects(plan({ budgetBytes: 2 ** 22 }), /, or train fewer weights with LoRA$/);
+  });
+
+  it('names only the changes that would make a language model fit', async () => {
+    const config = { model_type: 'llama', num_hidden_layers: 2, hidden_size: 1024, vocab_size: 512 };
+    const adviceFor = async (sequenceLength: number, budgetBytes: number, more = {}) => {
+      const options = { sequenceLength, lora: { rank: 1 }, ...more };
+      const model: TrainingProgram['model'] = (tf) => fromConfig(config).build(tf, options);
+      const trained = { ...program, model, loss: 'sparseSoftmaxCrossEntropy' } as const;
+      const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' });
+      const job = { budgetBytes, sharding: 'Auto', singleRank: true, ranks: { worldSize: 1 } } as const;
+      const message = await plan(job, target, trained).then(() => 'fits', String);
+      return message
+        .split('; ')
+        .at(-1)!
+        .replace(/, or shard over [^,]*/, '');
+    };
+    assert.equal(await adviceFor(8, 2 ** 27), 'raise memory.budget, or set quantization: nf4');
+    assert.equal(
+      await adviceFor(2048, 2 ** 28, { quantization: 'nf4' }),
+      'raise memory.budget, or lower sequenceLength',
+    );
+  });
+
+  it('chooses Full across pods only if they share their storage, and otherwise says so', async () => {
+    const budgetBytes = await smallestBytes({ sharding: 'Full' });
+    const pod = { hasSharedStorage: false };
+    await assert.rejects(plan({ budgetBytes, pod }), /fits only with memory\.sharding: Full, .* ReadWriteMany/);
+    assert.equal(
+      (await plan({ budgetBytes, pod, ranks: { worldSize, ranksPerPod: worldSize } })).sharding.kind,
+      'Full',
+    );
+  });
+
+  it('shards to fit into host memory, and warns if that is not enough', async () => {
+    const ranks = { worldSize, ranksPerPod: worldSize };
+    const replicated = await plan({ ranks });
+    assert.equal(replicated.sharding.kind, 'None');
+    const pod = { memoryBytes: worldSize * hostBytes(replicated, worldSize) - weightBytes };
+    const sharded = await plan({ ranks, pod });
+    assert.deepEqual([sharded.sharding.kind, hostMemoryProblem(sharded, pod)], ['Optimizer', undefined]);
+    assert.match(
+      hostMemoryProblem(sharded, { memoryBytes: weightBytes }) ?? '',
+      /but has 2\.00 MiB, so it may be killed/,
+    );
+  });
+
+  it('builds a stored choice without searching, unless the machine has changed', async () => {
+    const entries = new Map<string, Uint8Array>();
+    const choices = {
+      get: async (key: string) => entries.get(key),
+      put: async (key: string, entry: Uint8Array) => void entries.set(key, entry),
+    };
+    const attempt = async (options: Partial<BuildRequest>) => {
+      let estimates = 0;
+      const { plan: planned, notes } = await plan({ ...options, choices, onEstimate: () => (estimates += 1) });
+      return { planned, notes, searches: estimates > 0 };
+    };
+    const budgetBytes = await smallestBytes({ sharding: 'Optimizer' });
+    const first = await attempt({ budgetBytes });
+    assert.ok(first.searches);
+    for (const rank of [1, 0]) assert.deepEqual(await attempt({ budgetBytes, rank }), { ...first, searches: false });
+    assert.ok((await attempt({ budgetBytes: 2 * budgetBytes })).searches);
   });
 
   it('predicts host memory for a share of a sharded state, one tensor of the export, and no snapshot', async () => {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { computeSecondsOf } from '../communication/schedule/predict-step.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
@@ -7,7 +8,7 @@ import { parseParameters } from '../program/parameters.ts';
 import { plain } from '../step/testing/small-programs.ts';
 import { planTraining } from './build.ts';
 import { estimatedTarget } from './plan-target.ts';
-import { estimateComputeSeconds, stepWork } from './step-work.ts';
+import { stepWork } from './step-work.ts';
 
 describe('stepWork', () => {
   for (const fusedAttention of [true, false]) {
@@ -43,7 +44,7 @@ describe('stepWork', () => {
   });
 });
 
-describe('estimateComputeSeconds @integration', () => {
+describe('the estimated compute time @integration', () => {
   // Measured on an H200; see docs/benchmarks.md.
   for (const [name, batchSize, seconds] of [
     ['gpt2', 8, 0.0179],
@@ -52,12 +53,12 @@ describe('estimateComputeSeconds @integration', () => {
     it(`is within 20 % of a measured step of ${name}, and longer on a slower GPU`, async () => {
       const program = await loadBuiltin(name);
       const request = { program, parameters: parseParameters(program, {}), batchSize, seed: 1, recycling: true };
-      const planned = await planTraining(
-        { ...request, singleRank: true },
-        estimatedTarget({ device: 'gpu', precision: 'bfloat16' }),
-      );
-      const on = (gpu: string) => estimateComputeSeconds(planned, gpuModelOf(gpu)!, 'bfloat16');
-      assert.ok(Math.abs(on('NVIDIA H200') / seconds - 1) < 0.2, String(on('NVIDIA H200')));
-      assert.ok(on('NVIDIA L4') > 8 * on('NVIDIA H200'));
+      const on = async (gpu: string) => {
+        const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf(gpu));
+        return computeSecondsOf((await planTraining({ ...request, singleRank: true }, target)).update.operations);
+      };
+      const estimated = await on('NVIDIA H200');
+      assert.ok(Math.abs(estimated / seconds - 1) < 0.2, String(estimated));
+      assert.ok((await on('NVIDIA L4')) > 8 * estimated);
     });
 });

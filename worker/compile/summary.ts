@@ -7,8 +7,10 @@ import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../validation/monitor.ts';
+import type { Candidate } from './budget/estimate.ts';
+import type { Machine } from './machine.ts';
 import type { StepWork } from './step-work.ts';
-import type { ModelledUpdate } from './update-operations.ts';
+import type { WeightedUpdate } from './update-operations.ts';
 
 /** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
 export interface BuildSummary {
@@ -40,10 +42,10 @@ export interface BuildSummary {
   work: readonly Layer[];
   /** False with gradient accumulation, micro-batches, sharding or training.maxSkippedSteps. */
   allReducesEveryStep: boolean;
-  /** See {@link ModelledUpdate}. */
+  /** See `ModelledUpdate`. */
   operations: readonly Operation[];
-  /** See `Planner.rivalOf`. */
-  rival?: ModelledUpdate | undefined;
+  /** Only on rank 0. */
+  rivalry?: Rivalry | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
   /** Index 0 holds the name of layer 1. Rank 0 only. */
@@ -64,6 +66,19 @@ export interface BuildSummary {
   savesBest?: boolean;
   validatesOnStart?: boolean;
   hasCallbacks?: boolean;
+}
+
+/** What it takes to tell whether `memory.sharding: Auto` would choose otherwise on another link. */
+export interface Rivalry {
+  machine: Machine;
+  chosen: Contender;
+  /** It shards if `chosen` does not, and the reverse. */
+  rival: Contender;
+}
+
+export interface Contender {
+  candidate: Candidate;
+  terms: readonly WeightedUpdate[];
 }
 
 /** What a worker's compute thread adds. */

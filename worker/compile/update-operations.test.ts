@@ -11,6 +11,8 @@ import { estimatedTarget } from './plan-target.ts';
 
 const [layers, units] = [16, 512];
 const weights = layers * units ** 2;
+/** Copies take no time in comparison with its passes. */
+const largeBatch = 2 ** 20;
 const clip = { globalNorm: 1 };
 
 function plan(request: Partial<BuildRequest>, optimizer: Pick<OptimizerOptions, 'clip' | 'gradientAccumulationSteps'>) {
@@ -67,7 +69,7 @@ describe('the predicted update of a plan', function () {
   for (const [sharding, optimizer, ranksPerPod, expected] of cases) {
     it(`is near the closed form for ${sharding} with ${JSON.stringify(optimizer)}`, async () => {
       const ranks = { worldSize: 2 * ranksPerPod, ranksPerPod };
-      const planned = await plan({ sharding, ranks, forwardSegments: layers }, optimizer);
+      const planned = await plan({ sharding, ranks, forwardSegments: layers, batchSize: largeBatch }, optimizer);
       const operations = timed(planned.update.operations, planned.optimizer.gradientAccumulationSteps ?? 1);
       for (const r of [0.25, 4, 16]) {
         const cluster = clusterOf(planned, r, ranksPerPod);
@@ -79,7 +81,10 @@ describe('the predicted update of a plan', function () {
   }
 
   it('takes its compute times from recorded steps, and repeats them for the steps that accumulate', async () => {
-    const { update } = await plan({ sharding: 'None', forwardSegments: 1 }, { gradientAccumulationSteps: 3 });
+    const { update } = await plan(
+      { sharding: 'None', forwardSegments: 1, batchSize: largeBatch },
+      { gradientAccumulationSteps: 3 },
+    );
     const times = [
       ['backward', 1, 100],
       ['markReady', 1, 20],
@@ -111,7 +116,11 @@ describe('memory.sharding: Auto', function () {
   it('shards a job whose time goes into the network', async () => {
     for (const ranksPerPod of [1, 2]) {
       for (const gradientAccumulationSteps of [1, 4]) {
-        const request = { ranks: { worldSize: 2 * ranksPerPod, ranksPerPod }, batchSize: 4 / ranksPerPod };
+        const request = {
+          ranks: { worldSize: 2 * ranksPerPod, ranksPerPod },
+          batchSize: 4 / ranksPerPod,
+          bitsPerSecond: 1e8,
+        };
         const { sharding } = await plan(request, { clip, gradientAccumulationSteps });
         assert.equal(sharding.kind, 'Optimizer', JSON.stringify({ ranksPerPod, gradientAccumulationSteps }));
       }
@@ -130,7 +139,7 @@ describe('memory.sharding: Auto', function () {
     const adviceAt = (bitsPerSecond: number) => {
       const cluster = clusterOf(planned, (32 * weights) / bitsPerSecond);
       const agreed = { plan: planAllReduce(cluster), constants: cluster.constants };
-      return bandwidthAdvice({ ...planned.update, rival: planned.rival }, agreed, 'cpu');
+      return bandwidthAdvice(planned, agreed);
     };
     assert.equal(adviceAt(10e9), undefined);
     assert.equal(

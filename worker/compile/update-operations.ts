@@ -1,13 +1,14 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
-import { type Operation, predictUpdate } from '../communication/schedule/predict-step.ts';
-import { type Bucket, bucketBytes, type Ranks } from '../communication/types.ts';
+import { computeSecondsOf, type Operation, predictUpdate, scaled } from '../communication/schedule/predict-step.ts';
+import { type Bucket, bucketBytes } from '../communication/types.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
 import type { Plan } from '../memory/plan.ts';
 import { activityOf } from '../timeline/recorder.ts';
-import { assumedSpeeds } from './recomputation/costs.ts';
+import type { UpdateTime } from './budget/estimate.ts';
+import type { Machine, Speeds } from './machine.ts';
 
 /** What it takes to predict the time of a plan on any link. */
 export interface ModelledUpdate {
@@ -15,21 +16,34 @@ export interface ModelledUpdate {
   buckets: readonly Bucket[];
   /** See `AllReducePlan.awaitsAll`. */
   awaitsAll: boolean;
-  /** Of one optimizer update, at assumed speeds. */
+  /** Of one optimizer update, at the speeds of the job's `Machine`. */
   operations: readonly Operation[];
 }
 
-/** The time by which the planner compares plans. It depends on no measurement, and not on `communication.order`. */
-export function assumedUpdateSeconds(
-  { operations, buckets, awaitsAll }: ModelledUpdate,
-  { worldSize, ranksPerHost }: Ranks,
-  device: 'cpu' | 'gpu',
-  bitsPerSecond: number,
-): number {
-  const constants = assumedConstants({ bitsPerSecond, latencySeconds: 10e-6 }, ranksPerHost, 'gpu');
-  const inputs = { buckets, awaitsAll, worldSize, ranksPerHost, constants, device };
-  return predictUpdate(operations, planAllReduce({ ...inputs, order: 'Priority', algorithm: 'Auto' }), constants)
-    .seconds;
+/** A term of a weighted sum of updates, which stands for the update of a deeper model. See estimator.ts. */
+export interface WeightedUpdate {
+  weight: number;
+  update: ModelledUpdate;
+}
+
+/** Simulates an update on the machine's links. The result does not depend on `communication.order`. */
+export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine): UpdateTime {
+  const { worldSize, ranksPerPod: ranksPerHost, device, link } = machine;
+  const constants = assumedConstants(link, ranksPerHost, device);
+  const settings = { worldSize, ranksPerHost, constants, device, order: 'Priority', algorithm: 'Auto' } as const;
+  let computeSeconds = 0;
+  let waitedSeconds = 0;
+  let linkSeconds = 0;
+  for (const { weight, update } of terms) {
+    const { operations, buckets, awaitsAll } = update;
+    computeSeconds += weight * computeSecondsOf(operations);
+    if (worldSize === 1) continue;
+    const plan = planAllReduce({ ...settings, buckets, awaitsAll });
+    waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
+    if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
+  }
+  // The output head of a shallow model can hide all communication, even if that of a deep one cannot.
+  return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
 export interface PlannedUpdate {
@@ -44,23 +58,24 @@ export interface PlannedUpdate {
 
 /** For work of the host, and an eager engine's updates. Only a measurement tells how long they take. */
 const nominalSeconds = 1e-9;
-const betweenSteps: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds };
 
 /** What a rank does in one optimizer update, as `predictUpdate` takes it. */
 export function updateOperations(
   planned: PlannedUpdate,
-  secondsOf: (node: Node) => number,
-  device: 'cpu' | 'gpu',
+  secondsOf: (node: Node, speeds: Speeds) => number,
+  { device, speeds }: Machine,
 ): Operation[] {
   const { graph, plan, buckets, gradientAccumulationSteps: steps, isDrained } = planned;
+  const betweenSteps: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds + speeds.stepSeconds };
   const bucketLayers = buckets.map(({ layer }) => layer);
   // A GPU runs its collectives in place.
-  const copySecondsPerByte = device === 'cpu' ? 2 / assumedSpeeds.bytesPerSecond : 0;
+  const copySecondsPerByte = device === 'cpu' ? 2 / speeds.memoryBytesPerSecond : 0;
+  const nodeSeconds = graph.nodes.map((node) => secondsOf(node, speeds));
   const operationsOf = (event: Event): Operation[] => {
     if (event.kind === 'submit' || event.kind === 'await') return [{ kind: event.kind, bucket: event.bucket }];
     const { kind = 'wait', layer = 0 } = activityOf(event, { graph, bucketLayers }) ?? {};
     if (kind === 'wait') return [];
-    if (event.kind === 'run') return [{ kind, layer, seconds: nominalSeconds + secondsOf(graph.nodes[event.node]!) }];
+    if (event.kind === 'run') return [{ kind, layer, seconds: nominalSeconds + nodeSeconds[event.node]! }];
     const bytes =
       event.kind === 'markReady'
         ? bucketBytes({ ...buckets[event.bucket]!, elements: event.length })

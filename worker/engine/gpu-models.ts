@@ -12,40 +12,47 @@ export interface GpuModel {
   /** What CUDA reports, rounded down. */
   memoryBytes: number;
   memoryBytesPerSecond: number;
+  /** To the other GPUs of a node, in each direction: NVLink if it connects all of them, and otherwise PCIe. */
+  linkBytesPerSecond: number;
   /** The peak without sparsity, with float32 accumulation. */
   flopsPerSecond: Readonly<Record<EngineSettings['precision'], number>>;
 }
 
-type Row = [deviceName: RegExp, capability: number, multiprocessors: number, GiB: number, GBps: number, ...Teraflops];
+type Row = [deviceName: RegExp, capability: number, multiprocessors: number, GiB: number, ...Bandwidths, ...Teraflops];
+type Bandwidths = [memoryGBps: number, linkGBps: number];
 type Teraflops = [float32: number, tf32: number, bfloat16: number];
 
 /** From NVIDIA's data sheets and architecture white papers. A variant comes before its family, which is the SXM one. */
 const rows: Readonly<Record<string, Row>> = {
-  l4: [/\bL4\b/, 8.9, 58, 22, 300, 30.3, 60, 121],
-  l40s: [/\bL40S\b/, 8.9, 142, 44, 864, 91.6, 183, 362],
-  'a100-40gb': [/\bA100\b.*\b40GB\b/, 8, 108, 39, 1555, 19.5, 156, 312],
-  a100: [/\bA100\b/, 8, 108, 79, 2039, 19.5, 156, 312],
-  'h100-pcie': [/\bH100 PCIe\b/, 9, 114, 79, 2000, 51, 378, 756],
-  'h100-nvl': [/\bH100 NVL\b/, 9, 132, 93, 3900, 60, 418, 835],
-  h100: [/\bH100\b/, 9, 132, 79, 3350, 67, 495, 989],
-  'h200-nvl': [/\bH200 NVL\b/, 9, 132, 139, 4800, 60, 418, 835],
-  h200: [/\bG?H200\b/, 9, 132, 139, 4800, 67, 495, 989],
-  b200: [/\bB200\b/, 10, 148, 178, 7700, 75, 1100, 2250],
-  gb200: [/\bGB200\b/, 10, 152, 184, 8000, 80, 1250, 2500],
-  rtx4090: [/\bRTX 4090$/, 8.9, 128, 23, 1008, 82.6, 82.6, 165.2],
-  rtx5090: [/\bRTX 5090$/, 12, 170, 31, 1792, 104.8, 104.8, 209.5],
+  l4: [/\bL4\b/, 8.9, 58, 22, 300, 32, 30.3, 60, 121],
+  l40s: [/\bL40S\b/, 8.9, 142, 44, 864, 32, 91.6, 183, 362],
+  'a100-40gb': [/\bA100\b.*\b40GB\b/, 8, 108, 39, 1555, 300, 19.5, 156, 312],
+  a100: [/\bA100\b/, 8, 108, 79, 2039, 300, 19.5, 156, 312],
+  'h100-pcie': [/\bH100 PCIe\b/, 9, 114, 79, 2000, 64, 51, 378, 756],
+  'h100-nvl': [/\bH100 NVL\b/, 9, 132, 93, 3900, 64, 60, 418, 835],
+  h100: [/\bH100\b/, 9, 132, 79, 3350, 450, 67, 495, 989],
+  'h200-nvl': [/\bH200 NVL\b/, 9, 132, 139, 4800, 64, 60, 418, 835],
+  h200: [/\bG?H200\b/, 9, 132, 139, 4800, 450, 67, 495, 989],
+  b200: [/\bB200\b/, 10, 148, 178, 7700, 900, 75, 1100, 2250],
+  gb200: [/\bGB200\b/, 10, 152, 184, 8000, 900, 80, 1250, 2500],
+  rtx4090: [/\bRTX 4090$/, 8.9, 128, 23, 1008, 32, 82.6, 82.6, 165.2],
+  rtx5090: [/\bRTX 5090$/, 12, 170, 31, 1792, 64, 104.8, 104.8, 209.5],
 };
 
 export const gpuModels: readonly GpuModel[] = Object.entries(rows).map(
-  ([name, [, computeCapability, multiprocessors, gibibytes, gigabytesPerSecond, float32, tf32, bfloat16]]) => ({
+  ([name, [, computeCapability, multiprocessors, gibibytes, memoryGBps, linkGBps, float32, tf32, bfloat16]]) => ({
     name,
     computeCapability,
     multiprocessors,
     memoryBytes: gibibytes * 2 ** 30,
-    memoryBytesPerSecond: gigabytesPerSecond * 1e9,
+    memoryBytesPerSecond: memoryGBps * 1e9,
+    linkBytesPerSecond: linkGBps * 1e9,
     flopsPerSecond: { float32: float32 * 1e12, tf32: tf32 * 1e12, bfloat16: bfloat16 * 1e12 },
   }),
 );
+
+/** Stands in for a GPU whose model is unknown. */
+export const defaultGpu = gpuModels.find(({ name }) => name === 'h100')!;
 
 /**
  * Recognizes a device's name, for example 'NVIDIA H200'. A MIG instance has only part of its GPU, and matches nothing.

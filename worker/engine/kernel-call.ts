@@ -13,9 +13,12 @@ export function mapInputs<From, To>(
   { inputs }: { inputs: Readonly<Record<string, From | readonly From[]>> },
   of: (tensor: From) => To,
 ): Record<string, To | To[]> {
-  return Object.fromEntries(
-    Object.entries(inputs).map(([name, given]) => [name, Array.isArray(given) ? given.map(of) : of(given as From)]),
-  );
+  const mapped: Record<string, To | To[]> = {};
+  for (const name in inputs) {
+    const given = inputs[name];
+    mapped[name] = Array.isArray(given) ? given.map(of) : of(given as From);
+  }
+  return mapped;
 }
 
 /** Elementwise kernels with the single input `x`. */

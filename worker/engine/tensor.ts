@@ -31,3 +31,6 @@ export function allFinite(values: ArrayLike<number>): boolean {
   for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
   return true;
 }
+
+/** Arrays that never change. Tracing recognizes them without comparing their elements. */
+export const immutableData = new WeakSet<HostData>();

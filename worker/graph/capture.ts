@@ -54,8 +54,19 @@ export interface CapturedTraining {
  * loss is then differentiated. Throws {@link GraphError} if an op is data-dependent or has no gradient.
  */
 export async function captureTraining<P>(request: CaptureRequest<P>): Promise<CapturedTraining> {
+  try {
+    return await captureStep(request, false);
+  } catch (error) {
+    // Only this error needs the stack trace of an op, to point to the program's line.
+    if (error instanceof GraphError && error.code === 'noGradient') await captureStep(request, true);
+    throw error;
+  }
+}
+
+async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
   return capture(request, (session) => {
     const { recording, model, backend } = session;
+    recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
     const run = forward(session, () => {
       const { predictions, masks, objective } = predict(session, request, feeds, true);

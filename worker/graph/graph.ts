@@ -136,6 +136,17 @@ export interface Graph {
   outputs: readonly ValueId[];
   /** Layers are numbered from 1 to layerCount. */
   layerCount: number;
+  /** Set for a deep model of equal layers. See `withRepeats`. */
+  repeats?: Repeats | undefined;
+}
+
+/** A run of `count` equal periods, each of `period` consecutive layers. */
+export interface Repeats {
+  firstLayer: number;
+  period: number;
+  count: number;
+  /** The residual blocks in a period. A transformer layer has two: the attention and the MLP. */
+  blocks: number;
 }
 
 /** The value that owns the buffer of `id`. */
@@ -152,7 +163,8 @@ export function isView(graph: Pick<Graph, 'values'>, { outputs: [output = -1] }:
 export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
   // Several times faster than flat(), and the hottest function of the planner.
   const ids: ValueId[] = [];
-  for (const input of Object.values(node.inputs)) {
+  for (const name in node.inputs) {
+    const input = node.inputs[name]!;
     if (typeof input === 'number') ids.push(input);
     else for (const id of input) ids.push(id);
   }

@@ -1,6 +1,16 @@
 import { nodeCost } from './cost-model.ts';
-import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from './graph.ts';
+import {
+  dependentsOf,
+  type Graph,
+  inputsOf,
+  type Node,
+  type Repeats,
+  rootOf,
+  type Value,
+  type ValueId,
+} from './graph.ts';
 import { isContraction } from './kernel-kinds.ts';
+import { longestRun } from './repeats.ts';
 
 /**
  * The segment of each node. With n forward segments there are 2n − 1 in total: segment `middle` = n − 1 ends the
@@ -25,16 +35,27 @@ const maxLiveValues = 8;
  * it becomes part of the middle one.
  */
 const maxUncutNodes = 1000;
+/** A model with this many equal blocks, about 14 transformer layers, is cut only between them. */
+const minRepeatedBlocks = 28;
+/**
+ * The forward cost of a segment of equal blocks, in the units of `nodeCost`, from which its launches take only about 1 %
+ * of its time. Larger segments would only take longer to compile.
+ */
+const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
+/** Cuts count as equally narrow within this factor, since small tensors such as positions may be live at only some. */
+const narrowTolerance = 1.1;
 
 /**
  * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
  * places. Repeated blocks give equal segments, which are compiled once.
- * @param count the approximate number of forward segments
+ * @param count the approximate number of forward segments. With `graph.repeats`, it counts those of the equal blocks.
  */
 export function partition(graph: Graph, count = segmentCount(graph)): Partition {
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
-  const possible = count <= 1 ? [] : possibleCuts(graph, forward);
-  const cuts = chooseCuts(possible, forwardCost(graph) / count).union(isolateLargeLayers(graph, possible, count));
+  const possible = count <= 1 && graph.repeats === undefined ? [] : possibleCuts(graph, forward);
+  const cuts = graph.repeats
+    ? cutsBetweenBlocks(possible, graph.repeats, count)
+    : chooseCuts(possible, forwardCost(graph) / count).union(isolateLargeLayers(graph, possible, count));
   const middle = cuts.size;
   const segmentOf: number[] = [];
   /** The first segment in which a backward node may read each value. */
@@ -61,6 +82,31 @@ export function segmentCount(graph: Graph, slowdown = 1): number {
   return Math.max(1, Math.min(maxForwardSegments, Math.floor((slowdown * forwardCost(graph)) / minGpuSegmentCost)));
 }
 
+/**
+ * Marks the equal layers of a deep model. Its segments then have a size that does not depend on its depth, and neither
+ * does the time to compile them or to estimate a plan.
+ * @param signatures see `layerSignatures`
+ */
+export function withRepeats(graph: Graph, signatures: readonly string[]): Graph {
+  const run = longestRun(signatures);
+  if (run === undefined) return graph;
+  const forward = graph.nodes.filter(({ role }) => role === 'forward');
+  const blocks = blockEnds(possibleCuts(graph, forward), run).filter((cut) => isInLastPeriod(cut, run)).length;
+  return blocks * run.count < minRepeatedBlocks ? graph : { ...graph, repeats: { ...run, blocks } };
+}
+
+/** The number of segments that suits the equal blocks of a graph. Each has at least two, a whole transformer layer. */
+export function repeatedSegmentCount(graph: Graph, repeats: Repeats, device: 'cpu' | 'gpu'): number {
+  const blocks = repeats.blocks * repeats.count;
+  const needed = repeatedSegmentCost[device] / (forwardCost(graph) / blocks);
+  return Math.max(1, Math.round(blocks / 2 ** Math.max(1, Math.ceil(Math.log2(needed)))));
+}
+
+/** How many equal blocks a segment has if they are cut into about `count` segments. It is a power of two. */
+export function blocksPerSegment(repeats: Repeats, count: number): number {
+  return 2 ** Math.max(0, Math.round(Math.log2((repeats.blocks * repeats.count) / count)));
+}
+
 function forwardCost(graph: Graph): number {
   return graph.nodes.reduce((sum, node) => sum + (node.role === 'forward' ? nodeCost(graph, node) : 0), 0);
 }
@@ -71,6 +117,8 @@ interface Cut {
   cost: number;
   /** Activations that later forward nodes read. */
   liveBytes: number;
+  /** The number of contractions up to the cut. */
+  contractions: number;
 }
 
 /** The output head stays with the loss, so that the logits never leave the middle segment. */
@@ -80,23 +128,54 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const live = new Set<ValueId>();
   const cuts: Cut[] = [];
   let cost = 0;
+  let contractions = 0;
   for (const node of forward.slice(0, Math.max(0, forward.findLastIndex(isContraction)))) {
     if (node.chunk !== undefined || node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
     cost += nodeCost(graph, node);
+    if (isContraction(node)) contractions += 1;
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
     const produced = node.outputs.filter((id) => activations.has(id) && lastReader.has(id));
     for (const id of produced) live.add(id);
     if (produced.length === 0 || live.size > maxLiveValues) continue;
     const liveBytes = [...live].reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
-    cuts.push({ after: node, cost, liveBytes });
+    cuts.push({ after: node, cost, liveBytes, contractions });
   }
   return cuts;
 }
 
+type Run = Omit<Repeats, 'blocks'>;
+
+function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }: Run): boolean {
+  return Math.floor((layer - firstLayer) / period) === count - 1;
+}
+
+/** The cuts that are as narrow as the narrowest in a period. In a transformer, only the residual stream is live there. */
+function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
+  const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
+  const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
+  const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
+  // Of neighbours, those are kept that leave the embedding's scaling and the final normalization out of the blocks.
+  const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
+  return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? cuts.at(-1)! : cuts[0]!));
+}
+
+/** Cuts after every few blocks, and around all of them. Wider parts before and after them are cut by their cost. */
+function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: number): Set<Node> {
+  const ends = blockEnds(possible, repeats);
+  const stride = blocksPerSegment(repeats, count);
+  if (ends.length < 2) return new Set();
+  const first = ends[0]!;
+  const last = ends.at(-1)!;
+  const segmentCost = (stride * (last.cost - first.cost)) / (ends.length - 1);
+  const before = possible.filter(({ cost }) => cost < first.cost - segmentCost / 2);
+  const between = ends.filter((end, at) => at % stride === 0 || end === last).map(({ after }) => after);
+  return new Set([...chooseCuts(before, segmentCost), ...between, ...chooseCuts(possible, segmentCost, last.cost)]);
+}
+
 /** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
-function chooseCuts(possible: readonly Cut[], segmentCost: number): Set<Node> {
+function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0): Set<Node> {
   const chosen = new Set<Node>();
-  for (let start = 0; ; ) {
+  for (let start = startCost; ; ) {
     const ahead = possible.filter(({ cost }) => cost > start + 0.75 * segmentCost);
     const near = ahead.filter(({ cost }, at) => at === 0 || cost <= start + 1.5 * segmentCost);
     const [best] = near.toSorted((a, b) => a.liveBytes - b.liveBytes);

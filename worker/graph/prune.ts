@@ -46,5 +46,6 @@ export function prune(graph: Graph): Graph {
     ...(graph.loss !== undefined && { loss: renumbered(graph.loss) }),
     outputs: graph.outputs.map(renumbered),
     layerCount: graph.layerCount,
+    ...(graph.repeats && { repeats: graph.repeats }),
   };
 }

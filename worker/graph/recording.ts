@@ -1,7 +1,7 @@
 import type { CaptureBackend, Recorder } from '../engine/capture/capture-backend.ts';
 import { type KernelAttrs, mapInputs } from '../engine/kernel-call.ts';
 import { nf4Shape } from '../engine/nf4.ts';
-import { bytesOf, type DType, type HostData, hostArrays } from '../engine/tensor.ts';
+import { bytesOf, type DType, type HostData, hostArrays, immutableData } from '../engine/tensor.ts';
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
 import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
@@ -40,6 +40,13 @@ export interface RecordedRandomInput {
 /** Enough values to identify a distribution. A dropout mask can have 100 million. */
 const maxSampleLength = 2 ** 14;
 
+/** Equal constants from this size on are stored once, such as the rotary tables that every layer creates. */
+const minSharedElements = 256;
+
+function bytesIn({ buffer, byteOffset, byteLength }: HostData): Buffer {
+  return Buffer.from(buffer, byteOffset, byteLength);
+}
+
 /** Kernels with data-dependent output shapes. They are rejected because graphs need static shapes. */
 const dataDependent = new Set(
   'Where NonMaxSuppressionV3 NonMaxSuppressionV4 NonMaxSuppressionV5 Unique SparseFillEmptyRows SparseReshape StringSplit StringNGrams SparseSegmentMean SparseSegmentSum SparseToDense ListDiff'.split(
@@ -60,12 +67,16 @@ export class Recording implements Recorder {
   private readonly stacks: (Error | undefined)[] = [];
   private readonly ids = new WeakMap<object, ValueId>();
   private readonly scalars = new Map<string, ValueId>();
+  /** The large constants, by their type and shape. */
+  private readonly tables = new Map<string, { value: ValueId; data: HostData }[]>();
   private readonly layerOfOwner = new Map<number, number>();
   private readonly backend: CaptureBackend;
   private readonly origins: ReadonlyMap<object, WeightOrigin>;
   /** Role and layer of the nodes recorded from now on. */
   role: Role = 'forward';
   backwardLayer: number | undefined;
+  /** Enables {@link stackOf}, which makes tracing about a quarter slower. */
+  keepsStacks = false;
   /** See {@link Node.isLoss}. */
   isLoss = false;
   /** The latest result of Math.random, which seeds the next random tensor. Cleared once that tensor is created. */
@@ -165,7 +176,11 @@ export class Recording implements Recorder {
   }
 
   private addConstant(values: HostData, shape: readonly number[], dtype: DType): ValueId {
-    const array = hostArrays[dtype].from(values);
+    const tableKey = `${dtype} ${shape.join()}`;
+    const tables = this.tables.get(tableKey) ?? [];
+    const equal = tables.find(({ data }) => data === values || bytesIn(data).equals(bytesIn(values)));
+    if (equal !== undefined) return equal.value;
+    const array = immutableData.has(values) ? values : new hostArrays[dtype](values);
     if (array.length > 16 && array.every((value) => value === array[0])) return this.addFill(shape, dtype, array[0]!);
     const key = shape.length === 0 ? `${dtype} ${String(array[0])}` : undefined;
     const known = key === undefined ? undefined : this.scalars.get(key);
@@ -173,6 +188,7 @@ export class Recording implements Recorder {
     const value = this.addValue(shape, dtype, 0);
     if (key !== undefined) this.scalars.set(key, value);
     this.constants.push({ value, data: array });
+    if (array.length >= minSharedElements) this.tables.set(tableKey, [...tables, { value, data: array }]);
     return value;
   }
 
@@ -269,7 +285,7 @@ export class Recording implements Recorder {
     const node: Node = { id: this.nodes.length, kernel, inputs, attrs, outputs, layer, role: this.role };
     if (this.isLoss) node.isLoss = true;
     this.nodes.push(node);
-    const stack = this.role === 'forward' ? new Error('computed here') : undefined;
+    const stack = this.keepsStacks && this.role === 'forward' ? new Error('computed here') : undefined;
     for (const id of outputs) {
       this.producers[id] = node;
       this.stacks[id] = stack;

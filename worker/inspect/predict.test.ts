@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { planTraining } from '../compile/build.ts';
+import { choosePlan } from '../compile/choose-plan.ts';
 import { estimatedTarget, outputBytes, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { type Engine, hostFloat32 } from '../engine/engine.ts';
@@ -14,7 +15,8 @@ import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { everything, plain } from '../step/testing/small-programs.ts';
-import { predict, predictMemory, predictTradeOff, splitWarnings, timeStep } from './predict.ts';
+import { predictTradeOff } from './forecast.ts';
+import { predict, predictMemory, splitWarnings, timeStep } from './predict.ts';
 import type { DryRunOptions } from './prediction.ts';
 
 describe('predict, for a fine-tuning job whose data is not on this machine @integration', function () {
@@ -81,7 +83,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   });
 
   it('accepts what needs XLA if the CPU plugin is installed @native', async () => {
-    const scaling = { worldSizes: [4], bitsPerSecond: 1e9, latencySeconds: 1e-5, stepSeconds: 1 };
+    const scaling = { worldSizes: [4], stepSeconds: 1 };
     const options = { checksInputs: true, scaling };
     const { prediction } = await dryRun('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }, options);
     assert.equal(prediction.sharding, 'Full');
@@ -107,14 +109,16 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   });
 
   it('predicts a sharded job from the bytes that it sends', async () => {
-    const scaling = { worldSizes: [2], bitsPerSecond: 8, latencySeconds: 0, stepSeconds: 1 };
-    const fields = { workers: { replicas: 2, resourceName: 'nvidia.com/gpu' }, memory: { sharding: 'Full' } };
+    const scaling = { worldSizes: [2], stepSeconds: 1 };
+    const link = { bitsPerSecond: 8, latencySeconds: 0 };
+    const workers = { replicas: 2, resourceName: 'nvidia.com/gpu' };
+    const fields = { workers, memory: { sharding: 'Full' }, checkpoint: { directory: 's3://bucket/training' } };
     const { prediction } = await dryRun(
       'causal-lm',
       'qwen3',
       {},
       fields,
-      { checksInputs: false, scaling },
+      { checksInputs: false, scaling, link },
       {},
       'BFloat16',
     );
@@ -125,6 +129,23 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       sharding === 'Full' && Math.floor(seconds / prediction.parameters) === 3,
       `${seconds} s for ${prediction.parameters}`,
     );
+  });
+
+  it('plans for the GPU of the node selector, and says if fewer nodes would be faster', async () => {
+    const forecastOn = async (bandwidth: string, nodeSelector = {}) => {
+      const workers = { replicas: 2, resourceName: 'nvidia.com/gpu', template: { spec: { nodeSelector } } };
+      const fields = { workers, communication: { bandwidth } };
+      const options = { checksInputs: false };
+      return (await dryRun('causal-lm', 'qwen3', {}, fields, options, { XDG_CACHE_HOME: folder })).prediction;
+    };
+    assert.partialDeepStrictEqual(await forecastOn('1Mbit/s'), {
+      gpu: { name: 'h100', isAssumed: true },
+      forecast: { limit: 'network', fewerPods: { pods: 1, gradientAccumulationSteps: 2 } },
+    });
+    assert.partialDeepStrictEqual(await forecastOn('1Tbit/s', { 'cloud.google.com/gke-accelerator': 'nvidia-l4' }), {
+      gpu: { name: 'l4', isAssumed: false },
+      forecast: { fewerPods: undefined },
+    });
   });
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {
@@ -140,20 +161,22 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 });
 
 describe('predictMemory', () => {
+  const memoryOf = async (...job: Parameters<typeof planTraining>) => predictMemory(await planTraining(...job));
+
   it('includes kernel scratch memory with an engine, and only outputs without one', async () => {
     const program = await loadBuiltin('mnist');
     const parameters = parseParameters(program, {});
     const request = { program, parameters, batchSize: 16, seed: 1, recycling: true };
     const engine = await openEngine('wasm');
     const [exact, fromShapes] = [
-      await predictMemory(request, targetOf(engine)),
-      await predictMemory(request, estimatedTarget(hostFloat32)),
+      await memoryOf(request, targetOf(engine)),
+      await memoryOf(request, estimatedTarget(hostFloat32)),
     ];
     engine.dispose();
     assert.equal(exact.parameters, 11_274);
     assert.equal(exact.baseBytes, fromShapes.baseBytes);
     assert.ok(fromShapes.baseBytes < fromShapes.peakBytes && fromShapes.peakBytes <= exact.peakBytes);
-    const keeping = await predictMemory({ ...request, recycling: false }, estimatedTarget(hostFloat32));
+    const keeping = await memoryOf({ ...request, recycling: false }, estimatedTarget(hostFloat32));
     assert.ok(keeping.peakBytes > fromShapes.peakBytes);
     assert.equal(keeping.allocatedBytes, fromShapes.allocatedBytes);
     assert.ok(keeping.reusedBytes === 0 && fromShapes.reusedBytes > 0);
@@ -164,8 +187,8 @@ describe('predictMemory', () => {
     const request = { program, parameters: parseParameters(program, {}), batchSize: 16, seed: 1, recycling: true };
     const gpu = estimatedTarget({ device: 'gpu', precision: 'tf32' });
     const [one, two] = [
-      await predictMemory({ ...request, singleRank: true, ranks: { worldSize: 1 } }, gpu),
-      await predictMemory({ ...request, ranks: { worldSize: 2 } }, gpu),
+      await memoryOf({ ...request, singleRank: true, ranks: { worldSize: 1 } }, gpu),
+      await memoryOf({ ...request, ranks: { worldSize: 2 } }, gpu),
     ];
     assert.equal(two.baseBytes - one.baseBytes, 4 * one.parameters);
     assert.ok(two.peakBytes - one.peakBytes >= 4 * one.parameters, 'a gradient buffer');
@@ -223,10 +246,10 @@ describe('predictTradeOff', function () {
     const target = estimatedTarget({ device: 'cpu', precision: 'float32' });
     const trace = (batchSize: number) =>
       Planner.trace({ program, parameters: {}, batchSize, seed: 1, recycling: true, singleRank: true }, target);
-    const { peakBytes: budgetBytes } = await (await trace(64)).plan();
+    const { peakBytes: budgetBytes } = await choosePlan(await trace(64));
     for (const batchSize of [32, 64]) {
-      const planner = await trace(batchSize);
-      const { budget } = await predictTradeOff(planner, await planner.plan(), { batchSize, budgetBytes });
+      const planner = (await trace(batchSize)).with({ budgetBytes });
+      const { budget } = await predictTradeOff(planner, (await choosePlan(planner)).strategy);
       assert.equal(budget?.largestBatchSize, 64);
     }
   });

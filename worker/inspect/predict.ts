@@ -1,14 +1,13 @@
 import { dirname } from 'node:path';
 import { deviceOf } from '@hayate/crds/accelerator.ts';
+import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { computeSecondsOf, scaled } from '../communication/schedule/predict-step.ts';
 import { predictWorld } from '../communication/schedule/predict-world.ts';
-import { largestSize } from '../compile/budget/largest-size.ts';
 import { peakBytes, plannedPeakBytes } from '../compile/budget/peak.ts';
-import { type Candidate, describeCandidate, type Strategy } from '../compile/budget/strategy.ts';
 import {
   type BuildRequest,
   buildOptionsOf,
@@ -17,19 +16,18 @@ import {
   hostBytes,
   parameterCount,
   planTraining,
-  readAheadBytes,
 } from '../compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../compile/executable-cache.ts';
+import { readAheadBytes } from '../compile/host-memory.ts';
 import { budgetBytesOf, estimatedTarget, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { cudnnWorkspaceBytes } from '../compile/segments/estimate-bytes.ts';
-import { estimateComputeSeconds } from '../compile/step-work.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
-import type { GpuModel } from '../engine/gpu-models.ts';
+import { defaultGpu, type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
 import { isInstalled } from '../engine/install/xla/paths.ts';
 import { openEngine } from '../engine/open.ts';
 import { elementsOf } from '../engine/tensor.ts';
@@ -52,14 +50,8 @@ import { runTraining } from '../step/run.ts';
 import { resolveLocation } from '../storage/location.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck, unavailableReason } from './check-inputs.ts';
-import {
-  DryRunError,
-  type DryRunOptions,
-  type Prediction,
-  type Scaling,
-  type ScalingOptions,
-  type TradeOff,
-} from './prediction.ts';
+import { forecast, predictTradeOff } from './forecast.ts';
+import { DryRunError, type DryRunOptions, type Prediction, type Scaling, type ScalingOptions } from './prediction.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
@@ -117,8 +109,12 @@ async function predictOn(
   onActivity: OnActivity,
 ): Promise<DryRunReport> {
   const { spec } = job;
-  const { checksInputs, gpu } = options;
+  const { checksInputs, isVerbose, link } = options;
   const { training, workers, memory, communication } = spec;
+  const lacksGpu = engine === undefined && settings.device === 'gpu' && !checksInputs;
+  const namedGpu = options.gpu ?? (lacksGpu ? selectedGpu(workers) : undefined);
+  const isAssumed = lacksGpu && namedGpu === undefined;
+  const gpu = isAssumed ? defaultGpu : namedGpu;
   const ranks = worldSizeOf(workers);
   const batchSize = training.globalBatchSize / ranks;
   const directory = programDirectory(env, cwd);
@@ -159,17 +155,22 @@ async function predictOn(
       program,
       example: data?.example ?? (targets && { x: {}, ...targets }),
       parameters,
-      ...buildOptionsOf(spec, { worldSize: ranks, ranksPerPod: workers.processesPerWorker }),
+      ...buildOptionsOf(
+        { ...spec, pod: podResourcesOf(spec) },
+        { worldSize: ranks, ranksPerPod: workers.processesPerWorker },
+      ),
+      link,
       // An estimate must not reject a job that the workers could run.
       budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
       onEstimate: () => onActivity(`planning the step, ${++plans} plan${plans === 1 ? '' : 's'} estimated`),
       compilation: compileOptions(job.name, env, onActivity),
     };
+    const planner = await Planner.trace(request, target);
+    const planned = await planTraining(request, target, planner);
     let files: InputCheck = { skipped: [] };
-    let warnings: readonly string[] = [];
-    const checkRead = async (planned: Planned) => {
+    const warnings = checksInputs ? splitWarnings(planned, context) : [];
+    if (checksInputs) {
       onActivity('checking the inputs');
-      warnings = splitWarnings(planned, context);
       const module = moduleFile(training.program, directory);
       const places = {
         program: module === undefined ? directory : dirname(module),
@@ -178,18 +179,17 @@ async function predictOn(
       };
       const skipsSteps = (training.maxSkippedSteps ?? 0) > 0;
       files = await checkInputs({ program: loaded, context, data, places, skipsSteps, onRunning }, planned);
-      if (files.nonFinite !== undefined) warnings = [...warnings, files.nonFinite];
+      if (files.nonFinite !== undefined) warnings.push(files.nonFinite);
       onRunning(undefined);
-    };
-    const memoryPrediction = await predictMemory(request, target, checksInputs ? checkRead : undefined, gpu);
+    }
+    const speed = checksInputs ? undefined : await forecast(planner, planned);
     const scaling =
       options.scaling &&
       (await predictScaling({
         options: options.scaling,
-        estimatedSeconds: memoryPrediction.gpu?.computeSeconds,
-        request,
+        estimatedSeconds: gpu && speed && speed.computeSeconds / speed.gradientAccumulationSteps,
+        planner: planner.with({}, estimated),
         engine,
-        target: estimated,
         openData: async () => data ?? (await ProgramData.open(loaded, context)),
         settings,
         communication,
@@ -205,7 +205,14 @@ async function predictOn(
       settings,
       engine: deviceless ? ('xla' as const) : engine?.name,
       requestedSharding: memory.sharding,
-      ...memoryPrediction,
+      ...predictMemory(planned),
+      ...(gpu && { gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed } }),
+      steps: duration?.steps ?? training.steps,
+      ...(speed && { forecast: speed }),
+      ...(isVerbose && {
+        stockPeakBytes: await stockPeakBytes(request),
+        tradeOff: await predictTradeOff(planner, planned.strategy),
+      }),
       ...(duration && { duration }),
       ...(scaling && { scaling }),
     };
@@ -215,10 +222,21 @@ async function predictOn(
       error instanceof DryRunError
         ? error.message
         : failureOf(error, undefined, moduleFile(training.program, directory)).message;
-    throw new DryRunError(message, { cause: error });
+    const isOfAssumedGpu = isAssumed && (error as { code?: unknown }).code === 'memoryBudget';
+    const assumption = isOfAssumedGpu
+      ? `; this assumes an ${defaultGpu.name.toUpperCase()}, so name your GPU with --gpu`
+      : '';
+    throw new DryRunError(message + assumption, { cause: error });
   } finally {
     engine?.dispose();
   }
+}
+
+/** The GPU that the pods' node selector names, as with `nvidia.com/gpu.product: NVIDIA-L40S`. */
+function selectedGpu({ template }: TrainingJobSpec['workers']): GpuModel | undefined {
+  const labels = Object.entries((template?.spec?.['nodeSelector'] ?? {}) as Record<string, string>);
+  const names = labels.flatMap(([key, value]) => (/gpu|accelerator/.test(key) ? value.replaceAll('-', ' ') : []));
+  return names.map((name) => gpuModelOf(name) ?? gpuModelOf(name.toUpperCase())).find((gpu) => gpu !== undefined);
 }
 
 /** Shares its cache with local runs, which then start without compiling. */
@@ -316,20 +334,9 @@ async function workersEngine({ workers, training }: TrainingJobSpec, env: Env): 
 
 export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
-/**
- * Plans a step and predicts its memory. Throws the same errors as buildTraining.
- * @param check called with the plan, instead of searching for its alternatives
- */
-export async function predictMemory(
-  request: Parameters<typeof planTraining>[0],
-  target: PlanTarget,
-  check?: (planned: Planned) => Promise<void>,
-  gpu?: GpuModel,
-) {
-  const planner = await Planner.trace(request, target);
-  const planned = await planTraining(request, target, planner);
-  const { graph, plan, optimizerCosts } = planned;
-  await check?.(planned);
+/** Describes the memory of a planned step. */
+export function predictMemory(planned: Planned) {
+  const { graph, plan, optimizerCosts, machine, counts } = planned;
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
   const quantized = quantizedShapes(planned.model.pretrained);
@@ -346,34 +353,24 @@ export async function predictMemory(
       moreBytes > 0
         ? `validation, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
-    hostBytes: hostBytes(planned, request.ranks?.worldSize ?? 1),
-    readAheadBytes: readAheadBytes(planned),
+    hostBytes: hostBytes(planned, machine.worldSize),
+    readAheadBytes: readAheadBytes({ ...planned, countsAhead: counts !== undefined }),
     allocatedBytes,
     reusedBytes: plannedBytes,
     sharding: planned.sharding.kind,
     choices: planned.notes,
     optimizerCosts,
-    ...(gpu && {
-      gpu: {
-        name: gpu.name,
-        memoryBytes: gpu.memoryBytes,
-        computeSeconds: estimateComputeSeconds(planned, gpu, target.compiler!.settings.precision),
-      },
-    }),
-    stockPeakBytes: await stockPeakBytes(request),
-    ...(check === undefined && { tradeOff: await predictTradeOff(planner, planned, request) }),
   };
 }
 
 export interface ScalingRequest {
   options: ScalingOptions;
-  /** The compute time on the GPU that the options name. */
+  /** The compute time per step on the GPU that the job is planned for. */
   estimatedSeconds?: number | undefined;
-  request: Parameters<typeof planTraining>[0];
+  /** With an estimate of the engine as its target. */
+  planner: Planner;
   /** The workers' engine, if it is available locally. */
   engine: Engine | undefined;
-  /** An estimate of the engine. */
-  target: PlanTarget;
   openData: () => Promise<ProgramData>;
   settings: EngineSettings;
   /** Ranks on one host share a link. */
@@ -381,38 +378,35 @@ export interface ScalingRequest {
   communication: Pick<TrainingJobSpec['communication'], 'order'> & { algorithm: AlgorithmSetting };
 }
 
-/** Bus bandwidth of a host's loopback device. */
-const loopbackBitsPerSecond = 16e9;
-
 /**
- * Plans the job for each world size, as its workers would, and predicts an update on the link of the options.
+ * Plans the job for each world size, as its workers would, and predicts an update.
  * @throws DryRunError if the compute time is not given and cannot be measured on this machine
  */
 export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
-  const { options, request, target, settings, communication, ranksPerHost } = input;
+  const { options, planner, settings, communication, ranksPerHost } = input;
+  const { request, target, traces, machine } = planner;
   const computeSeconds = options.stepSeconds ?? input.estimatedSeconds ?? (await measureStep(input));
-  const traced = await Planner.trace(request, target);
-  const [{ graph }, { gradientAccumulationSteps = 1 }] = [traced.traces.training, traced.traces.optimizer];
-  const [{ device, deterministic }, isCompiled] = [settings, target.compiler !== undefined];
-  const localBitsPerSecond = options.localBitsPerSecond ?? (device === 'cpu' ? loopbackBitsPerSecond : undefined);
-  const constants = assumedConstants({ ...options, localBitsPerSecond }, ranksPerHost, device);
-  const budgetBytes = request.budgetBytes ?? Infinity;
+  const isEstimated = options.stepSeconds === undefined && input.estimatedSeconds !== undefined;
+  const { graph } = traces.training;
+  const { gradientAccumulationSteps = 1 } = traces.optimizer;
+  const { device, deterministic } = settings;
+  const isCompiled = target.compiler !== undefined;
+  const constants = assumedConstants(machine.link, ranksPerHost, device);
   const worlds: Scaling['worlds'][number][] = [];
   for (const worldSize of options.worldSizes) {
     if (worldSize > ranksPerHost && worldSize % ranksPerHost > 0)
       throw new DryRunError(`a world size of ${worldSize} does not fill nodes of ${ranksPerHost} ranks`);
-    const ranksPerPod = Math.min(worldSize, ranksPerHost);
-    const planner = traced.withRanks({ worldSize, ranksPerPod });
-    const { strategy, peakBytes } = await planner.search.choose(budgetBytes);
-    const update = await planner.model(strategy);
-    const factor = (gradientAccumulationSteps * computeSeconds) / computeSecondsOf(update.operations);
+    const { search, builder } = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerHost) } });
+    const { strategy, deviceBytes } = await search.choose(machine.deviceBytes);
+    const { update } = await builder.compile(strategy);
+    const factor = isEstimated ? 1 : (gradientAccumulationSteps * computeSeconds) / computeSecondsOf(update.operations);
     const operations = scaled(update.operations, factor);
     const inputs = { ...communication, ...update, worldSize, ranksPerHost, constants, device, deterministic };
-    const fits = peakBytes <= budgetBytes;
+    const fits = deviceBytes <= machine.deviceBytes;
     worlds.push({ ...predictWorld(operations, inputs, isCompiled), sharding: update.sharding, fits });
   }
   return {
-    options,
+    options: { ...options, ...machine.link },
     computeSeconds,
     gradientBytes: parameterCount(graph) * (isCompiled && request.gradientType === 'bf16' ? 2 : 4),
     gradientAccumulationSteps,
@@ -421,7 +415,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   };
 }
 
-async function measureStep({ request, engine, openData }: ScalingRequest): Promise<number> {
+async function measureStep({ planner: { request }, engine, openData }: ScalingRequest): Promise<number> {
   const problem = (why: string, cause?: unknown) =>
     new DryRunError(
       `cannot measure the step time locally: ${why}; pass the compute time per step, for example --step-ms 100, or estimate it with --gpu`,
@@ -467,35 +461,6 @@ export async function timeStep(request: BuildRequest, clock: () => number): Prom
   });
   if (request.engine.compiler === undefined) return Math.min(...steps);
   return steps.slice(1).reduce((sum, seconds) => sum + seconds) / (steps.length - 1);
-}
-
-/** Estimates the plans between the fastest and the smallest, and the largest batch within the budget. */
-export async function predictTradeOff(
-  planner: Planner,
-  { strategy, plan: { baseBytes } }: { strategy: Strategy; plan: { baseBytes: number } },
-  { batchSize, budgetBytes }: { batchSize: number; budgetBytes?: number | undefined },
-): Promise<TradeOff> {
-  const path = await planner.search.tradeOffs(budgetBytes ?? Infinity);
-  const chosen = (await planner.search.estimate(strategy)) as Candidate;
-  const [fastest, smallest] = [path[0], path.at(-1)] as [Candidate, Candidate];
-  const plans = [...new Set([...path, chosen])]
-    .sort((a, b) => b.peakBytes - a.peakBytes)
-    .map((candidate) => ({
-      peakBytes: candidate.peakBytes,
-      relativeTime: candidate.time / fastest.time,
-      description: describeCandidate(candidate),
-      isChosen: candidate === chosen,
-    }));
-  if (budgetBytes === undefined) return { plans };
-  const peakOf = (size: number) => planner.smallPeakAt(size, smallest.strategy);
-  return {
-    plans,
-    budget: {
-      bytes: budgetBytes,
-      fewestRanks: await planner.fewestRanks(budgetBytes),
-      largestBatchSize: await largestSize(peakOf, { firstSize: batchSize, baseBytes, budgetBytes }),
-    },
-  };
 }
 
 /**

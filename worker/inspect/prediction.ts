@@ -1,5 +1,8 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { PredictedWorld } from '../communication/schedule/predict-world.ts';
+import type { FewerPods } from '../compile/alternatives.ts';
+import type { UpdateTime } from '../compile/budget/estimate.ts';
+import type { LinkOverrides } from '../compile/machine.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
 
@@ -8,7 +11,11 @@ export interface DryRunOptions {
   checksInputs: boolean;
   /** Plans for this GPU, whatever the job requests and this machine has. */
   gpu?: GpuModel | undefined;
-  /** If set, step times are predicted too. */
+  /** Replaces figures of the job's link. */
+  link?: LinkOverrides | undefined;
+  /** Whether to compare the plan with its alternatives and with stock TensorFlow.js, which takes much longer. */
+  isVerbose?: boolean | undefined;
+  /** If set, step times are predicted for other world sizes too. */
   scaling?: ScalingOptions | undefined;
 }
 
@@ -23,11 +30,13 @@ export interface Prediction {
   globalBatchSize: number;
   /** Set if the job has training.epochs and its data is on this machine. */
   duration?: { epochs: number; steps: number };
+  /** Unset if they depend on data that is not on this machine. */
+  steps?: number | undefined;
   settings: EngineSettings;
   /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
   engine: EngineName | undefined;
-  /** Set if the options name a GPU. `computeSeconds` estimates a rank's step without communication. */
-  gpu?: { name: string; memoryBytes: number; computeSeconds: number };
+  /** Set if the job is planned for a GPU other than this machine's. It `isAssumed` if nothing names its model. */
+  gpu?: { name: string; memoryBytes: number; isAssumed: boolean };
   /** Those that training changes. */
   parameters: number;
   frozenParameters: number;
@@ -52,12 +61,32 @@ export interface Prediction {
   choices: readonly string[];
   /** Descriptions of the overhead of optimizer settings. */
   optimizerCosts: readonly string[];
-  /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. */
-  stockPeakBytes: number;
+  /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. Only if verbose. */
+  stockPeakBytes?: number;
   /** Unset if only the inputs are checked. */
+  forecast?: Forecast;
+  /** Only if verbose. */
   tradeOff?: TradeOff;
   /** Set if requested in the options. */
   scaling?: Scaling;
+}
+
+/** How fast a job runs, by the planner's cost model. Times are per optimizer update. */
+export interface Forecast extends UpdateTime {
+  gradientAccumulationSteps: number;
+  limit: 'computation' | 'memory' | 'network' | 'linksWithinNode';
+  /** Of all network links of a node. */
+  bitsPerSecond: number;
+  isBandwidthAssumed: boolean;
+  /** What would speed up a job that waits for the network. */
+  advice: string | undefined;
+  /** Set if that would be faster. */
+  fewerPods: FewerPods | undefined;
+  /** The techniques of the plan, in words. */
+  strategy: string;
+  budgetBytes: number | undefined;
+  /** The memory limit or request in the job's spec. */
+  podMemoryBytes: number | undefined;
 }
 
 /** Estimates of how memory can be traded for time. */
@@ -72,18 +101,13 @@ export interface ScalingOptions {
   worldSizes: readonly number[];
   /** Defaults to `workers.processesPerWorker`. */
   ranksPerNode?: number | undefined;
-  /** Of all network links of a node. */
-  bitsPerSecond: number;
-  /** Within a node. The default depends on the device. */
-  localBitsPerSecond?: number | undefined;
-  latencySeconds: number;
-  /** Compute time of one rank per step. Measured on this machine if undefined. */
+  /** Compute time of one rank per step. By default it is estimated for `Prediction.gpu`, or else measured. */
   stepSeconds: number | undefined;
 }
 
 /** Predicted step times for other world sizes at a fixed per-rank batch size (weak scaling). */
 export interface Scaling {
-  options: ScalingOptions;
+  options: ScalingOptions & { bitsPerSecond: number; latencySeconds: number };
   /** Compute time of one rank per step. */
   computeSeconds: number;
   gradientBytes: number;

@@ -71,17 +71,22 @@ export interface Plan extends Schedules {
 export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
+  /**
+   * Set if micro-batches are combined with gradient accumulation. It follows the last micro-batch of a step that only
+   * accumulates, because the sum of the loss restarts with each step, and the sums of the gradients with each update.
+   */
+  resetLoss?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
   prologue?: readonly Action[] | undefined;
 }
 
 /** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
-export function planStep(request: PlanRequest): Plan {
-  const { graph, buckets, passes, singleRank = false } = request;
+export function planStep(request: PlanRequest & Pick<StepVariants, 'resetLoss'>): Plan {
+  const { graph, buckets, passes, resetLoss, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
   const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
   return planMemory(
-    { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined },
+    { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined, resetLoss },
     request,
   );
 }
@@ -93,7 +98,9 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const baseBytes = persistentBytes(graph, optimizerSlots);
   const last = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
-  const events = microBatches === 1 ? last : repeatForMicroBatches(accumulating, last, request);
+  const stepEndingIn = (end: Event[]) => (microBatches === 1 ? end : repeatForMicroBatches(accumulating, end, request));
+  const events = stepEndingIn(last);
+  const hasAccumulatingSteps = microBatches === 1 ? variants.accumulating : variants.resetLoss;
   const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
   const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
@@ -103,7 +110,9 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const { peak } = simulated(events);
   return {
     ...schedulesOf(events),
-    ...(variants.accumulating && microBatches === 1 && { accumulating: schedulesOf(accumulating) }),
+    ...(hasAccumulatingSteps && {
+      accumulating: schedulesOf(stepEndingIn([...accumulating, ...(variants.resetLoss ?? [])])),
+    }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
     ...(variants.prologue && { prologue: scheduleOf(variants.prologue) }),

@@ -16,10 +16,8 @@ const passes: Readonly<Record<Node['role'], string>> = {
 
 /** Names such as `conv2d1`, starting at layer 1. */
 export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 'layerCount'>): string[] {
-  return Array.from({ length: layerCount }, (_, at) => {
-    const first = variables.find(({ layer }) => layer === at + 1);
-    return first?.name.split('/')[0] ?? '';
-  });
+  const byLayer = Map.groupBy(variables, ({ layer }) => layer);
+  return Array.from({ length: layerCount }, (_, at) => byLayer.get(at + 1)?.[0]?.name.split('/')[0] ?? '');
 }
 
 /** Planned live bytes over the course of a step, downsampled by maximum so that peaks are preserved. */

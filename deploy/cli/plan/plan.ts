@@ -7,7 +7,7 @@ import type { Terminal } from '../output.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
 /**
- * Prints the predicted memory and step time of each job.
+ * Prints whether each job fits, how long it takes, and what limits it.
  * @returns the exit status
  * @throws CommandError if a job cannot be planned
  */
@@ -23,14 +23,9 @@ export async function plan(
     const options = {
       checksInputs: false,
       gpu: command.gpu,
-      scaling: worldSizes && {
-        worldSizes,
-        ranksPerNode,
-        bitsPerSecond,
-        localBitsPerSecond,
-        latencySeconds,
-        stepSeconds,
-      },
+      link: { bitsPerSecond, localBitsPerSecond, latencySeconds },
+      isVerbose: command.verbose,
+      scaling: worldSizes && { worldSizes, ranksPerNode, stepSeconds },
     };
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Prediction } from '@hayate/worker/inspect/prediction.ts';
-import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
+import { checkpointsInPod, detailLines, predictionEvent, predictionLines } from './report.ts';
 
 const mib = 2 ** 20;
 const onCpu: Prediction = {
@@ -30,7 +30,7 @@ const onCpu: Prediction = {
 };
 const onGpu: Prediction = { ...onCpu, engine: 'xla', settings: { device: 'gpu', precision: 'tf32' } };
 
-const text = (prediction: Prediction) => predictionLines(prediction).join('\n');
+const text = (prediction: Prediction) => predictionLines({ tradeOff: { plans: [] }, ...prediction }).join('\n');
 
 describe('predictionLines', () => {
   it('shows the budget, the largest batch and the chosen plan, and marks an estimate', () => {
@@ -55,8 +55,8 @@ describe('predictionLines', () => {
   });
 
   it('shows device, precision and memory per worker', () => {
-    assert.deepEqual(predictionLines(onCpu), [
-      'vgg: 2 workers, each 64 of 128 samples per step',
+    assert.deepEqual(detailLines(onCpu), [
+      '  batch     2 workers, each 64 of 128 samples per step',
       '  model     1000 parameters in 3 layers',
       '  device    CPU, matmul precision float32, engine wasm',
       '  memory    100 MiB predicted peak per worker',
@@ -64,8 +64,11 @@ describe('predictionLines', () => {
       '            · 10.0 MiB for weights, optimizer state and constants',
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
       '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
+    ]);
+    assert.deepEqual(predictionLines(onCpu), [
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
       '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded data',
+      '  accuracy  times are estimates; --verbose shows details and other plans',
     ]);
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
@@ -83,7 +86,7 @@ describe('predictionLines', () => {
     assert.match(nodes, /request 9728Mi of memory per pod/);
     assert.match(
       nodes,
-      /^vgg: 2 workers with 16 ranks, each 8 of 128 samples per step\n[^]* predicted peak per rank\n/,
+      /batch +2 workers with 16 ranks, each 8 of 128 samples per step\n[^]* predicted peak per rank\n/,
     );
   });
 

@@ -1,20 +1,49 @@
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { formatBytes, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
 import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
+import { podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
 export function predictionLines(prediction: Prediction, keep = 0): string[] {
-  const { name, workers, ranks, batchSize, globalBatchSize, parameters, layers, duration, gpu } = prediction;
-  const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock, settings } = prediction;
+  const { forecast, scaling, tradeOff, batchSize, ranks, workers, gpu } = prediction;
+  const noun = ranks === workers ? 'worker' : 'rank';
+  return [
+    ...(forecast === undefined ? [] : summaryLines(prediction, forecast)),
+    row(
+      'host',
+      `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
+    ),
+    row(
+      'disk',
+      `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded data`,
+    ),
+    ...(tradeOff === undefined ? [row('accuracy', accuracyText(prediction))] : ['', ...detailLines(prediction)]),
+    ...(scaling === undefined ? [] : ['', ...scalingLines(scaling, batchSize, noun, gpu?.name)]),
+  ];
+}
+
+function accuracyText({ engine, gpu }: Prediction): string {
+  const compiling = gpu && !gpu.isAssumed ? ' (npx hayate install gpu compiles it, and needs no GPU)' : '';
+  const estimates = engine === undefined ? `times and memory are estimates${compiling}` : 'times are estimates';
+  return `${estimates}; --verbose shows details and other plans`;
+}
+
+/** The model, the device, what the memory is used for, and the other plans. */
+export function detailLines(prediction: Prediction): string[] {
+  const { workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
+  const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock = 0, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
   const frozen = prediction.frozenParameters > 0 ? `, besides ${prediction.frozenParameters} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;
   return [
-    `${name}: ${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
+    row(
+      'batch',
+      `${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
+    ),
     ...(duration ? [row('duration', `${count(duration.epochs, 'epoch')} in ${count(duration.steps, 'step')}`)] : []),
     row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}${frozen}`),
     row('device', deviceText(prediction)),
@@ -39,18 +68,8 @@ export function predictionLines(prediction: Prediction, keep = 0): string[] {
     ...(ranks > 1 && (prediction.tradeOff?.budget || prediction.sharding !== 'None')
       ? [row('sharding', shardingText(prediction))]
       : []),
-    ...(gpu ? [row('compute', `about ${formatSeconds(gpu.computeSeconds)} per step, without communication`)] : []),
-    row(
-      'host',
-      `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
-    ),
-    row(
-      'disk',
-      `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded data`,
-    ),
     ...prediction.optimizerCosts.map((cost, at) => row(at === 0 ? 'optimizer' : '', cost)),
     ...excludedMemory(prediction).map((what, at) => row(at === 0 ? 'excludes' : '', what)),
-    ...(prediction.scaling === undefined ? [] : ['', ...scalingLines(prediction.scaling, batchSize, noun, gpu?.name)]),
   ];
 }
 
@@ -81,10 +100,6 @@ function tradeOffLines({ plans, budget }: TradeOff, noun: string, device: 'cpu' 
 
 function shardingText({ sharding, requestedSharding }: Prediction): string {
   return `${sharding}, ${requestedSharding === 'Auto' ? 'the fastest plan within the budget at communication.bandwidth' : 'as set in memory.sharding'}`;
-}
-
-function podRequestBytes({ hostBytes, ranks, workers }: Prediction): number {
-  return (hostBytes * ranks) / workers;
 }
 
 /** How many checkpoints rank 0 keeps on the disk of its node. */
@@ -132,10 +147,6 @@ function excludedMemory({ settings, engine, gpu, readAheadBytes }: Prediction): 
     unknown.push('GPU memory of the driver, the CUDA context and libraries');
   }
   return unknown;
-}
-
-function row(name: string, text: string): string {
-  return `  ${name.padEnd(10)}${text}`;
 }
 
 /** Formats a prediction for --json. */

@@ -1,10 +1,10 @@
 import path from 'node:path/posix';
 import { isS3Url, sharedStorageAdvice, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
+import { mayShareStorage } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod, type Volume } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
 import type { Job } from './labels.ts';
-import { desiredPod } from './pod.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
@@ -78,17 +78,11 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
   return { type: 'CheckpointsPersistent', status: true, reason: 'OnVolume', message };
 }
 
-/**
- * Returns an error message if the weights are sharded across pods that cannot share the checkpoint directory. A webhook
- * may add a volume, and a volume may or may not be shared, so in those cases the workers find out.
- */
+/** Returns an error message if the weights are sharded across pods that cannot share the checkpoint directory. */
 export function sharedStorageProblem(job: Job): string | undefined {
   const { memory, workers, checkpoint } = job.spec;
-  if (memory.sharding !== 'Full' || workers.replicas < 2 || isS3Url(checkpoint.directory)) return undefined;
+  if (memory.sharding !== 'Full' || mayShareStorage(job.spec)) return undefined;
   const checkpointPath = path.resolve(volumePath, checkpoint.directory);
-  const volume = volumeAt(withCheckpointVolume(desiredPod(job, 0, 1, ''), 0, checkpoint), checkpointPath);
-  const isOfRank0 = volume?.name === volumeName && volumeAt(desiredPod(job, 1, 1, ''), checkpointPath) === undefined;
-  if (volume === undefined || !(isOfPod(volume) || isOfRank0)) return undefined;
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
 }
 

@@ -1,5 +1,6 @@
 import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
+import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import { type ProgramSpec, programMount } from '@hayate/crds/program.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import {
@@ -129,6 +130,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     communication,
     memory,
     checkpoint,
+    pod: podResourcesOf(job.spec),
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
     // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
     startupSeconds: 2 * limits.startupSeconds,

@@ -65,7 +65,7 @@ async function inHayate(values: Values, budgetBytes: number): Promise<Largest | 
     const training = await trainingOf(modelNamed('gpt2'), { batch, parameters: parametersOf(layers) });
     const request = { ...training, recycling: true, singleRank: true, microBatches: 1 };
     const planner = await Planner.trace(request, estimatedTarget(engineSettings(values)));
-    return (await planner.search.choose(0)).peakBytes;
+    return (await planner.search.choose(0)).deviceBytes;
   };
   const estimated = await largestSize(smallestPeak, { firstSize: 4, baseBytes: 0, budgetBytes });
   for (let layers = estimated; layers > Math.max(0, estimated - maxAttempts); layers--) {

@@ -3,7 +3,7 @@ import type { TrainingState } from '../../../worker/checkpoint/state.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../../../worker/compile/executable-cache.ts';
 import { allBuckets } from '../../../worker/compile/plan-counts.ts';
-import type { PlannerOptions } from '../../../worker/compile/planner.ts';
+import type { PlannerOptions } from '../../../worker/compile/plan-builder.ts';
 import type { DeviceAllReduce, Engine, EngineName } from '../../../worker/engine/engine.ts';
 import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-reduce.ts';
 import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';

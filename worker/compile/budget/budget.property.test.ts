@@ -179,11 +179,24 @@ describe('memory budget', function () {
     });
   }
 
+  /** Three steps make a whole update and a short one. */
+  const accumulating = { ...languageModel('tied'), optimizer: () => ({ ...sgd(), gradientAccumulationSteps: 2 }) };
+
+  it('gives the same losses and weights with micro-batches in steps that accumulate', async () => {
+    const expected = await train(wasm, accumulating);
+    for (const singleRank of [true, false]) {
+      const actual = await train(wasm, accumulating, { microBatches: 4, singleRank });
+      assertClose(actual, expected);
+      assert.ok(actual.training.plan.peak.bytes < expected.training.plan.peak.bytes);
+    }
+  });
+
   it('gives the same results with all techniques on XLA @native', async () => {
     const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
     const { validation: _, ...tied } = languageModel('tied');
     const cases: [TrainingProgram, Partial<BuildRequest>][] = [
       [deep, recomputing],
+      [accumulating, { microBatches: 2 }],
       [languageModel('dense'), { lossChunks: 2, microBatches: 2 }],
       [tied, { ...recomputing, lossChunks: 3, microBatches: 4, singleRank: false }],
     ];

@@ -1,5 +1,6 @@
+import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
-import type { Candidate, Strategy } from './strategy.ts';
+import type { Strategy } from './strategy.ts';
 
 /** Compiling takes up to minutes, so the last attempt uses the smallest strategy. */
 const maxAttempts = 4;
@@ -19,8 +20,8 @@ export async function fitBudget<Result extends { peakBytes: number }>(
   for (let [attempt, targetBytes] = [1, budgetBytes]; ; attempt++) {
     const chosen = await search.choose(targetBytes);
     const result = await compile(chosen.strategy);
-    if (result.peakBytes <= budgetBytes || chosen.peakBytes > targetBytes) return { ...result, chosen };
+    if (result.peakBytes <= budgetBytes || chosen.deviceBytes > targetBytes) return { ...result, chosen };
     const factor = (budgetBytes / result.peakBytes) * (1 - attempt * retryMargin);
-    targetBytes = attempt + 1 < maxAttempts ? chosen.peakBytes * factor : 0;
+    targetBytes = attempt + 1 < maxAttempts ? chosen.deviceBytes * factor : 0;
   }
 }

@@ -12,12 +12,16 @@ export function plannedPeakBytes({ plan, validation }: Omit<Footprint, 'device'>
   return Math.max(plan.peak.bytes, plan.baseBytes + (validation?.evaluation.extraBytes ?? 0));
 }
 
+const unsplitBytes = 128 * 2 ** 20;
+const marginShare = 0.05;
+
 /**
  * XLA's allocator does not split a free block that exceeds a request by less than its size and 128 MiB. The margin
  * covers one such block, or 5 % if that is more. It is empirical; see docs/benchmarks.md.
  */
-function allocatorMargin(plannedBytes: number): number {
-  return Math.ceil(Math.max(0.05 * plannedBytes, Math.min(plannedBytes, 128 * 2 ** 20)));
+export function withAllocatorMargin(plannedBytes: number, device: Footprint['device']): number {
+  if (device === 'cpu') return plannedBytes;
+  return plannedBytes + Math.ceil(Math.max(marginShare * plannedBytes, Math.min(plannedBytes, unsplitBytes)));
 }
 
 /** Of the buffers on which collectives run. Those of one region share their memory. */
@@ -29,6 +33,11 @@ export function communicationBytes({ residents = [], values }: Graph): number {
 
 /** The predicted peak, which the budget limits: exact on a CPU, and a bound for the allocator's peak on a GPU. */
 export function peakBytes(training: Footprint): number {
-  const planned = plannedPeakBytes(training);
-  return training.device === 'cpu' ? planned : planned + allocatorMargin(planned);
+  return withAllocatorMargin(plannedPeakBytes(training), training.device);
+}
+
+/** The inverse of {@link withAllocatorMargin}. */
+export function withoutAllocatorMargin(bytes: number, device: Footprint['device']): number {
+  if (device === 'cpu') return bytes;
+  return Math.min(bytes / (1 + marginShare), Math.max(bytes / 2, bytes - unsplitBytes));
 }

@@ -1,45 +1,52 @@
 import { formatBytes } from '../../format.ts';
-import { type Candidate, describeCandidate } from './strategy.ts';
+import { type Candidate, describeCandidate, updateSeconds } from './estimate.ts';
 
 /** What was chosen, and why. */
 export function describeChoice(budgetBytes: number, fastest: Candidate, chosen: Candidate): string {
-  const percent = Math.max(0, Math.round(100 * (chosen.time / fastest.time - 1)));
-  const need = fastest.peakBytes > budgetBytes ? `about ${formatBytes(fastest.peakBytes)}` : 'more once compiled';
+  const percent = Math.max(0, Math.round(100 * (updateSeconds(chosen) / updateSeconds(fastest) - 1)));
+  const need = fastest.deviceBytes > budgetBytes ? `about ${formatBytes(fastest.deviceBytes)}` : 'more once compiled';
   return (
     `to fit the memory budget of ${formatBytes(budgetBytes)}: ${describeCandidate(chosen)}; ` +
     `an estimated ${percent} % slower than the fastest plan, which needs ${need}`
   );
 }
 
+/** A change to a job that lowers its peak by up to `savedBytes`. */
+export interface Remedy {
+  advice: string;
+  savedBytes: number;
+}
+
 export interface Refusal {
+  smallest: Pick<Candidate, 'deviceBytes' | 'residentBytes'>;
   budgetBytes: number;
-  smallestBytes: number;
-  baseBytes: number;
   /** The limit of a GPU's allocator, or infinity. */
   capacityBytes: number;
   isEstimate: boolean;
-  /** Why the planner could not use micro-batches. */
-  obstacle: string | undefined;
-  /** The world size at which the budget would be met, if any. */
-  fewestRanks: number | undefined;
+  remedies: readonly Remedy[];
 }
 
-export function describeRefusal(refusal: Refusal): string {
-  const { budgetBytes, smallestBytes, baseBytes, capacityBytes, isEstimate, obstacle, fewestRanks } = refusal;
-  const [unit, suffix] = smallestBytes < 2 ** 24 ? [2 ** 10, 'Ki'] : [2 ** 20, 'Mi'];
-  const smallest = `${isEstimate ? 'an estimated ' : ''}${Math.ceil(smallestBytes / unit)}${suffix}`;
+/** If no change is enough alone, those are named that save at least this share of what is missing. */
+const minPartialSaving = 0.1;
+
+/** Names the remedies that can make the job fit, and no others. */
+export function describeRefusal({ smallest, budgetBytes, capacityBytes, isEstimate, remedies }: Refusal): string {
+  const { deviceBytes, residentBytes } = smallest;
+  const quantity =
+    deviceBytes < 2 ** 24 ? `${Math.ceil(deviceBytes / 2 ** 10)}Ki` : `${Math.ceil(deviceBytes / 2 ** 20)}Mi`;
   const moreMemory =
-    smallestBytes > capacityBytes
+    deviceBytes > capacityBytes
       ? `a rank can allocate at most ${formatBytes(capacityBytes)}, so use a larger GPU`
       : 'raise memory.budget';
-  const advice =
-    baseBytes > budgetBytes
-      ? 'train fewer weights with LoRA, quantize frozen ones with QLoRA, or use an optimizer with less state'
-      : `or lower the batch size per rank${obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`}`;
-  const moreRanks =
-    fewestRanks === undefined ? '' : `shard over about ${fewestRanks} ranks with the same batch size per rank, `;
+
+  const missingBytes = deviceBytes - budgetBytes;
+  const advice = remedies.filter(({ savedBytes }) => savedBytes >= missingBytes).map((remedy) => remedy.advice);
+  const partial = remedies.filter(({ savedBytes }) => savedBytes >= minPartialSaving * missingBytes);
+  const isCombinationEnough = partial.reduce((sum, { savedBytes }) => sum + savedBytes, 0) >= missingBytes;
+  if (advice.length === 0 && isCombinationEnough) advice.push(partial.map((remedy) => remedy.advice).join(' and '));
   return (
-    `no plan fits the memory budget of ${formatBytes(budgetBytes)}; the smallest feasible budget is ${smallest}, ` +
-    `of which weights and optimizer state take ${formatBytes(baseBytes)}; ${moreMemory}, ${moreRanks}${advice}`
+    `no plan fits the memory budget of ${formatBytes(budgetBytes)}; the smallest feasible budget is ` +
+    `${isEstimate ? 'an estimated ' : ''}${quantity}, of which weights and optimizer state take ` +
+    `${formatBytes(residentBytes)}; ${[moreMemory, ...advice].join(', or ')}`
   );
 }

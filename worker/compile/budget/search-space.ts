@@ -2,6 +2,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { slotNamesOf } from '../../engine/updates.ts';
 import type { Graph } from '../../graph/graph.ts';
+import { blocksPerSegment } from '../../graph/partition.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { ConfigurationError } from '../../program/program-error.ts';
 import type { StepOptions } from '../plan-step.ts';
@@ -25,11 +26,9 @@ export const maxParts = 32;
 export const maxForwardSegments = 64;
 /** A sharded step holds the whole weights and gradients of a few segments, so few segments would save no memory. */
 const minShardedSegments = 16;
-/**
- * Each rank keeps its frozen weights in host memory too, in float32. Eight whole copies of an 8B model would take 240
- * GiB, so above this size per pod, its ranks share one copy.
- */
-const maxFrozenHostBytes = 64 * 2 ** 30;
+/** A deep model may have segments of up to this many times their default size, if it keeps at least eight. */
+const maxCoarsening = 4;
+const minCoarsenedSegments = 8;
 
 /** Throws ConfigurationError if the requested sharding cannot work. */
 export function checkSharding({ sharding = 'Auto' }: SearchOptions, { compiler }: PlanTarget): void {
@@ -50,7 +49,6 @@ export function shardingOptions(
   const { graph, optimizer, allowsMicroBatches } = model;
   const { ranks } = options;
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
-  const doubling = (first: number, max: number): number[] => (first > max ? [] : [first, ...doubling(2 * first, max)]);
   const divisors = [1];
   for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
     if (options.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
@@ -60,9 +58,8 @@ export function shardingOptions(
   const trainedBytes = 4 * elements(graph.variables.filter(({ kind }) => kind === 'trained'));
   const frozenElements = elements(graph.constants.filter(({ weight }) => weight !== undefined));
   const hasPeers = options.singleRank !== true && (ranks?.worldSize ?? 1) > 1;
-  const spansPods = (ranks?.worldSize ?? 1) > (ranks?.ranksPerPod ?? 1);
-  const segments = defaultForwardSegments(graph, hasPeers && target.compiler?.settings.device === 'cpu');
-  const shardings = hasPeers && target.compiler ? allowedShardings(options, graph, frozenElements) : ['None' as const];
+  const segments = defaultForwardSegments(graph, target.compiler?.settings.device ?? 'cpu', hasPeers);
+  const shardings = hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const];
   return shardings.map((sharding) => {
     const [shards, copyShards] = [sharding === 'None' ? 1 : ranks!.worldSize, workingShards(sharding, ranks)];
     const fewestSegments = sharding === 'None' ? segments : Math.max(segments, minShardedSegments);
@@ -70,28 +67,35 @@ export function shardingOptions(
       space: {
         sharding: [sharding],
         recomputation: unlessFixed(options.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
-        forwardSegments: unlessFixed(options.forwardSegments, doubling(fewestSegments, maxForwardSegments)),
+        forwardSegments: unlessFixed(options.forwardSegments, segmentCounts(graph, fewestSegments)),
         lossChunks: unlessFixed(options.lossChunks, doubling(1, maxParts)),
         microBatches: unlessFixed(options.microBatches, divisors),
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
       },
       // Frozen weights take at least two bytes each.
       stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
-      isLastResort: sharding === 'Full' && spansPods,
     };
   });
 }
 
-function allowedShardings(
-  { sharding = 'Auto', ranks }: SearchOptions,
-  graph: Graph,
-  frozenElements: number,
-): ShardingKind[] {
+function doubling(first: number, max: number): number[] {
+  return first > max ? [] : [first, ...doubling(2 * first, max)];
+}
+
+/** See `SearchSpace` for their order. */
+function segmentCounts({ repeats }: Graph, fastest: number): number[] {
+  if (repeats === undefined) return doubling(fastest, maxForwardSegments);
+  const stride = blocksPerSegment(repeats, fastest);
+  const countOf = (blocks: number) => Math.max(1, Math.round((repeats.blocks * repeats.count) / blocks));
+  const fewer = doubling(2 * stride, maxCoarsening * stride).map(countOf);
+  return [...doubling(1, stride).reverse().map(countOf), ...fewer.filter((count) => count >= minCoarsenedSegments)];
+}
+
+function allowedShardings({ sharding = 'Auto', ranks }: SearchOptions, graph: Graph): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
   // Weights that stay whole return in float32, so sharding would save no bytes.
   if (shardableWeights(graph, true).size === 0) return ['None'];
-  const sharing: ShardingKind[] = ranksPerPod > 1 && ranksPerPod < worldSize ? ['Hybrid', 'Full'] : ['Full'];
-  const mustShare = ranksPerPod > 1 && 4 * frozenElements * ranksPerPod > maxFrozenHostBytes;
-  return mustShare ? sharing : ['None', 'Optimizer', ...sharing];
+  const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
+  return hasTwoLevels ? ['None', 'Optimizer', 'Hybrid', 'Full'] : ['None', 'Optimizer', 'Full'];
 }

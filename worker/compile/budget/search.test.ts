@@ -3,6 +3,7 @@ import * as fc from 'fast-check';
 import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { largestSize } from './largest-size.ts';
+import { machineOf } from '../machine.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
 import type { Strategy } from './strategy.ts';
@@ -17,12 +18,15 @@ const space = {
 } as const;
 const bytesOf = ({ recomputation, lossChunks, regathered }: Strategy) =>
   1000 - 160 * recomputation + 400 / lossChunks + (regathered ? 100 : 200);
+const machine = machineOf({}, undefined, 'float32');
+const estimateOf = (deviceBytes: number, computeSeconds: number, needsSharedStorage = false) => {
+  const others = { residentBytes: 0, hostBytes: 0, exposedSeconds: 0, recomputedFraction: 0 };
+  return { deviceBytes, computeSeconds, needsSharedStorage, ...others };
+};
+const secondsOf = ({ recomputation, lossChunks, regathered }: Strategy) =>
+  100 + 10 * recomputation + lossChunks + 20 * regathered;
 const newSearch = () =>
-  new StrategySearch(space, async (strategy) => ({
-    peakBytes: bytesOf(strategy),
-    time: 100 + 10 * strategy.recomputation + strategy.lossChunks + 20 * strategy.regathered,
-    recomputedFraction: 0,
-  }));
+  new StrategySearch(space, async (strategy) => estimateOf(bytesOf(strategy), secondsOf(strategy)), machine);
 
 describe('StrategySearch', () => {
   it('uses the cheapest savings first, and no more than the budget requires', async () => {
@@ -40,17 +44,17 @@ describe('StrategySearch', () => {
 
 describe('ShardingSearch', () => {
   /** Full saves 700 bytes for 5 units of time, and each level of recomputation 160 bytes for 10. */
-  const choose = async (budgetBytes: number, isLastResort: boolean, fullTime = 5) => {
+  const choose = async (budgetBytes: number, lacksStorage: boolean, fullTime = 5) => {
     const options = (['None', 'Full'] as const).map((sharding) => ({
       space: { ...space, sharding: [sharding], lossChunks: [1], regathered: [0] },
       stateBytes: 0,
-      isLastResort: isLastResort && sharding === 'Full',
     }));
-    const search = new ShardingSearch(options, async (strategy) => ({
-      peakBytes: bytesOf(strategy) - (strategy.sharding === 'Full' ? 700 : 0),
-      time: 100 + 10 * strategy.recomputation + (strategy.sharding === 'Full' ? fullTime : 0),
-      recomputedFraction: 0,
-    }));
+    const estimate = async (strategy: Strategy) => {
+      const seconds = 100 + 10 * strategy.recomputation;
+      if (strategy.sharding === 'None') return estimateOf(bytesOf(strategy), seconds);
+      return estimateOf(bytesOf(strategy) - 700, seconds + fullTime, true);
+    };
+    const search = new ShardingSearch(options, estimate, { ...machine, hasSharedStorage: !lacksStorage });
     return (await search.choose(budgetBytes)).strategy.sharding;
   };
   const budgets = [1600, 1560, 1200, 1000, 1];
@@ -60,7 +64,7 @@ describe('ShardingSearch', () => {
     assert.deepEqual(chosen, ['None', 'None', 'Full', 'Full', 'Full']);
   });
 
-  it('shards for speed only above a gain of 10 %, and never as a last resort', async () => {
+  it('shards for speed only above a gain of 10 %, and not without the storage that it needs', async () => {
     const chosen = [
       await choose(Infinity, false, -9),
       await choose(Infinity, false, -10),
@@ -69,7 +73,7 @@ describe('ShardingSearch', () => {
     assert.deepEqual(chosen, ['None', 'Full', 'None']);
   });
 
-  it('uses a last resort only if nothing else fits', async () => {
+  it('names a sharding that lacks its storage only if nothing else fits', async () => {
     const chosen = await Promise.all(budgets.map((budgetBytes) => choose(budgetBytes, true)));
     assert.deepEqual(chosen, ['None', 'None', 'None', 'Full', 'Full']);
   });

@@ -1,10 +1,17 @@
-import type { Candidate, Estimate, Strategy } from './strategy.ts';
+import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimate.ts';
+import type { Machine } from '../machine.ts';
+import type { Strategy } from './strategy.ts';
 
-/** The values of each dimension, starting with the fastest. */
+/**
+ * The values of each dimension, starting with the fastest. `forwardSegments` may end with values below its first: with
+ * recomputation, fewer segments save the activations at their borders.
+ */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
 /** Resolves to undefined if the strategy does not apply to the model. The fastest one always applies. */
-export type Estimator = (strategy: Strategy) => Promise<Estimate | undefined>;
+export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefined>;
+
+type Dimension = Exclude<keyof Strategy, 'sharding'>;
 
 /** A move must lower the peak by this fraction. Less is within the error of the estimates. */
 const minSaving = 0.005;
@@ -22,22 +29,24 @@ const stepsPerLevel = 8;
  */
 export class StrategySearch {
   readonly #space: SearchSpace;
-  readonly #dimensions: readonly (keyof Strategy)[];
-  readonly #estimator: Estimator;
+  readonly #dimensions: readonly Dimension[];
+  readonly #estimator: EstimateStrategy;
+  readonly #machine: Machine;
   readonly #estimates = new Map<string, Candidate | undefined>();
 
-  constructor(space: SearchSpace, estimator: Estimator) {
+  constructor(space: SearchSpace, estimator: EstimateStrategy, machine: Machine) {
     this.#space = space;
-    this.#dimensions = Object.keys(space) as (keyof Strategy)[];
+    this.#dimensions = Object.keys(space).filter((name) => name !== 'sharding') as Dimension[];
     this.#estimator = estimator;
+    this.#machine = machine;
   }
 
   /** Candidates with decreasing peaks, from the fastest to the first that fits or else the smallest. */
   async descend(budgetBytes: number): Promise<Candidate[]> {
     const path = [(await this.estimate(fastestStrategy(this.#space))) as Candidate];
     for (const current of path) {
-      if (current.peakBytes <= budgetBytes) break;
-      const price = ({ time, peakBytes }: Candidate) => (time - current.time) / (current.peakBytes - peakBytes);
+      if (current.deviceBytes <= budgetBytes) break;
+      const price = (next: Candidate) => addedSeconds(current, next) / (current.deviceBytes - next.deviceBytes);
       path.push(...(await this.#moves(current)).sort((a, b) => price(a) - price(b)).slice(0, 1));
     }
     return path;
@@ -47,17 +56,18 @@ export class StrategySearch {
   async choose(budgetBytes: number): Promise<Candidate> {
     const path = await this.descend(budgetBytes);
     const [previous, last] = [path.at(-2), path.at(-1)];
-    if (previous === undefined || last.peakBytes > budgetBytes) return last;
+    if (previous === undefined || last.deviceBytes > budgetBytes) return last;
+    const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best = last;
     const consider = async (strategy: Strategy) => {
       const candidate = await this.estimate(strategy);
-      if (candidate === undefined || candidate.peakBytes > budgetBytes) return false;
-      if (candidate.time < best.time) best = candidate;
+      if (candidate === undefined || candidate.deviceBytes > budgetBytes) return false;
+      if (isBetter(candidate, best, machine)) best = candidate;
       return true;
     };
     // The last move may save more than necessary, or make earlier ones unnecessary.
-    for (const { strategy, peakBytes } of await this.#moves(previous)) {
-      let [low, high] = [0, peakBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation];
+    for (const { strategy, deviceBytes } of await this.#moves(previous)) {
+      let [low, high] = [0, deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation];
       await consider(strategy);
       while (low < high) {
         const middle = Math.floor((low + high) / 2);
@@ -66,7 +76,7 @@ export class StrategySearch {
       }
     }
     for (const dimension of this.#dimensions) {
-      for (const value of this.#valuesFrom(best.strategy, dimension, -1).reverse()) {
+      for (const value of this.#fasterValues(best.strategy, dimension)) {
         if (!(await consider({ ...best.strategy, [dimension]: value }))) break;
       }
     }
@@ -76,32 +86,45 @@ export class StrategySearch {
   /** In each dimension, the nearest candidate that saves memory. */
   async #moves(current: Candidate): Promise<Candidate[]> {
     const moves: (Candidate | undefined)[] = [];
-    for (const dimension of this.#dimensions) moves.push(await this.#move(current, dimension));
+    for (const dimension of this.#dimensions) {
+      const larger = this.#valuesFrom(current.strategy, dimension, 1);
+      moves.push(
+        await this.#move(current, dimension, dimension === 'recomputation' ? larger : larger.slice(0, lookahead)),
+      );
+    }
+    const [fewerSegments = Infinity] = this.#valuesFrom(current.strategy, 'forwardSegments', -1);
+    if (current.strategy.recomputation > 0 && fewerSegments < this.#space.forwardSegments[0]!)
+      moves.push(await this.#move(current, 'forwardSegments', [fewerSegments]));
     return moves.filter((move) => move !== undefined);
   }
 
-  async #move({ strategy, peakBytes }: Candidate, dimension: keyof Strategy): Promise<Candidate | undefined> {
-    const ahead = this.#valuesFrom(strategy, dimension, 1);
-    for (const value of dimension === 'recomputation' ? ahead : ahead.slice(0, lookahead)) {
+  async #move(current: Candidate, dimension: Dimension, values: readonly number[]): Promise<Candidate | undefined> {
+    const { strategy, deviceBytes } = current;
+    for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
-      if (candidate === undefined || candidate.peakBytes <= (1 - minSaving) * peakBytes) return candidate;
+      if (candidate === undefined || candidate.deviceBytes <= (1 - minSaving) * deviceBytes) return candidate;
       // The peak is not in the loss.
-      if (dimension === 'lossChunks' && candidate.peakBytes === peakBytes) break;
+      if (dimension === 'lossChunks' && candidate.deviceBytes === deviceBytes) break;
     }
     return undefined;
   }
 
-  /** The values of a dimension that are slower (1) or faster (−1) than the strategy's. */
-  #valuesFrom(strategy: Strategy, dimension: keyof Strategy, direction: 1 | -1): Strategy[keyof Strategy][] {
-    const values: readonly Strategy[keyof Strategy][] = this.#space[dimension];
-    // A recomputation level may lie between two values.
-    const position = (value: Strategy[keyof Strategy]) =>
-      dimension === 'recomputation' ? Number(value) : values.indexOf(value);
-    return values.filter((value) => Math.sign(position(value) - position(strategy[dimension])) === direction);
+  /** The values of a dimension that are above (1) or below (−1) the strategy's, nearest first. */
+  #valuesFrom(strategy: Strategy, dimension: Dimension, direction: 1 | -1): number[] {
+    const beyond = this.#space[dimension].filter((value) => Math.sign(value - strategy[dimension]) === direction);
+    return beyond.sort((a, b) => direction * (a - b));
+  }
+
+  /** The values of a dimension from the strategy's back to the fastest, nearest first. */
+  #fasterValues(strategy: Strategy, dimension: Dimension): number[] {
+    const fastest = this.#space[dimension][0]!;
+    const direction = fastest < strategy[dimension] ? -1 : 1;
+    return this.#valuesFrom(strategy, dimension, direction).filter((value) => direction * (fastest - value) >= 0);
   }
 
   #withCuts(strategy: Strategy): Strategy {
     if (strategy.recomputation === 0 && strategy.regathered === 0) return strategy;
+    if (strategy.forwardSegments >= minRecomputedSegments) return strategy;
     const enough = this.#space.forwardSegments.find((count) => count >= minRecomputedSegments) ?? 1;
     return { ...strategy, forwardSegments: Math.max(strategy.forwardSegments, enough) };
   }

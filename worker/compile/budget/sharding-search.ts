@@ -1,46 +1,53 @@
-import { type Estimator, type SearchSpace, StrategySearch } from './search.ts';
-import type { Candidate, Strategy } from './strategy.ts';
+import { type Candidate, isBetter, unmetConstraints, updateSeconds } from './estimate.ts';
+import type { Machine } from '../machine.ts';
+import { type EstimateStrategy, fastestStrategy, type SearchSpace, StrategySearch } from './search.ts';
+import type { Strategy } from './strategy.ts';
 
 /** One value of `memory.sharding` that the planner may choose. */
 export interface ShardingOption {
   space: SearchSpace;
   /** Of a rank's weights and optimizer state. No plan needs less. */
   stateBytes: number;
-  /** Chosen only if no other option fits. */
-  isLastResort: boolean;
-}
-
-/**
- * A sharded job has no in-memory snapshots, so a sharded plan counts as faster only above a gain of 10 %. The host
- * needs about half a millisecond to launch its additional collectives.
- */
-export function comparableTime(sharding: Strategy['sharding'], seconds: number): number {
-  return sharding === 'None' ? seconds : 1.1 * (seconds + 0.5e-3);
 }
 
 /** Searches the strategies of each sharding on its own, since each has another best way to save the remaining bytes. */
 export class ShardingSearch {
+  readonly spaces: readonly SearchSpace[];
   readonly #options: readonly (ShardingOption & { search: StrategySearch })[];
+  readonly #machine: Machine;
 
   /** @param options from the least sharding to the most */
-  constructor(options: readonly ShardingOption[], estimator: Estimator) {
-    this.#options = options.map((option) => ({ ...option, search: new StrategySearch(option.space, estimator) }));
+  constructor(options: readonly ShardingOption[], estimate: EstimateStrategy, machine: Machine) {
+    this.spaces = options.map(({ space }) => space);
+    this.#options = options.map((option) => ({
+      ...option,
+      search: new StrategySearch(option.space, estimate, machine),
+    }));
+    this.#machine = machine;
   }
 
-  /** The candidate of the lowest {@link comparableTime} found that fits, or the smallest if none does. */
+  /** Set if there is nothing to search for: no budget, and only one sharding. */
+  get onlyStrategy(): Strategy | undefined {
+    const isOpen = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
+    return isOpen ? undefined : fastestStrategy(this.spaces[0]!);
+  }
+
+  /** The best candidate found within a budget, by {@link isBetter}, or the smallest if none is within it. */
   async choose(budgetBytes: number): Promise<Candidate> {
-    const timeOf = ({ strategy, time }: Candidate) => comparableTime(strategy.sharding, time);
+    const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best: Candidate | undefined;
-    for (const { search, stateBytes, isLastResort } of this.#options) {
-      if (stateBytes > budgetBytes || (best !== undefined && isLastResort)) continue;
+    const improves = (candidate: Candidate) =>
+      candidate.deviceBytes <= budgetBytes && (best === undefined || isBetter(candidate, best, machine));
+    for (const { search, stateBytes } of this.#options) {
+      if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
-      if (best === undefined || timeOf(fastest) < timeOf(best)) {
+      // Saving memory takes time, so the search is futile if even the fastest strategy would lose.
+      if (improves({ ...fastest, deviceBytes: 0 })) {
         const candidate = await search.choose(budgetBytes);
-        if (candidate.peakBytes <= budgetBytes && (best === undefined || timeOf(candidate) < timeOf(best)))
-          best = candidate;
+        if (improves(candidate)) best = candidate;
       }
       // Sharding more only adds all-gathers.
-      if (fastest.strategy.sharding !== 'None' && fastest.peakBytes <= budgetBytes) break;
+      if (fastest.strategy.sharding !== 'None' && unmetConstraints(fastest, machine).length === 0) break;
     }
     return best ?? (await this.smallest());
   }
@@ -50,28 +57,28 @@ export class ShardingSearch {
     const other = this.#options.find(({ space }) => space.sharding.includes('None') !== (sharding === 'None'));
     if (other === undefined || other.stateBytes > budgetBytes) return undefined;
     const candidate = await other.search.choose(budgetBytes);
-    return candidate.peakBytes <= budgetBytes ? candidate : undefined;
+    return candidate.deviceBytes <= budgetBytes ? candidate : undefined;
   }
 
   async smallest(): Promise<Candidate> {
     let smallest: Candidate | undefined;
     for (const { search, stateBytes } of this.#options.toReversed()) {
-      if (smallest !== undefined && stateBytes >= smallest.peakBytes) continue;
+      if (smallest !== undefined && stateBytes >= smallest.deviceBytes) continue;
       const candidate = await search.choose(0);
-      if (candidate.peakBytes <= (smallest?.peakBytes ?? Infinity)) smallest = candidate;
+      if (candidate.deviceBytes <= (smallest?.deviceBytes ?? Infinity)) smallest = candidate;
     }
     return smallest!;
   }
 
-  /** The candidates that no faster one undercuts, from the fastest to the smallest. */
-  async tradeOffs(budgetBytes: number): Promise<Candidate[]> {
+  /** The Pareto front of time and memory, from the fastest candidate to the smallest. */
+  async paretoFront(budgetBytes: number): Promise<Candidate[]> {
     const all = [await this.choose(Infinity), await this.smallest()];
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes <= budgetBytes) all.push(...(await search.descend(0)));
     }
     const front: Candidate[] = [];
-    for (const candidate of all.toSorted((a, b) => a.time - b.time)) {
-      if (candidate.peakBytes < (front.at(-1)?.peakBytes ?? Infinity)) front.push(candidate);
+    for (const candidate of all.toSorted((a, b) => updateSeconds(a) - updateSeconds(b))) {
+      if (candidate.deviceBytes < (front.at(-1)?.deviceBytes ?? Infinity)) front.push(candidate);
     }
     return front;
   }

@@ -5,9 +5,22 @@ import { macCount, nodeCost } from '../../graph/cost-model.ts';
 import { type Graph, inputsOf, isView, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
-/** A roofline model. Times are in bytes of memory traffic that take as long, so only their ratios are meaningful. */
+/** What a kernel does, whatever it runs on. */
+export interface KernelWork {
+  flops: number;
+  /** Of memory traffic. */
+  bytes: number;
+  /** A fused kernel needs no launch of its own. */
+  kind: 'attention' | 'fused' | 'other';
+}
+
 export interface Costs {
   bytesOf: (id: ValueId) => number;
+  workOf: (node: Node) => KernelWork;
+  /**
+   * Ranks nodes for recomputation, in bytes of memory traffic that take as long. It does not depend on the machine, so a
+   * recomputation level means the same everywhere.
+   */
   timeOf: (node: Node) => number;
 }
 
@@ -17,10 +30,13 @@ const gpuMacsPerByte = { float32: 7, tf32: 45, bfloat16: 90 };
 const attentionSlowdown = 2;
 
 export function eagerCosts(graph: Graph): Costs {
-  return {
-    bytesOf: (id) => (graph.values[id] as Value).bytes,
-    timeOf: (node) => (isView(graph, node) ? 0 : nodeCost(graph, node)),
+  const bytesOf = (id: ValueId) => (graph.values[id] as Value).bytes;
+  const workOf = (node: Node): KernelWork => {
+    if (isView(graph, node)) return { flops: 0, bytes: 0, kind: 'fused' };
+    const bytes = [...inputsOf(node), ...node.outputs].reduce((sum, id) => sum + bytesOf(rootOf(graph, id)), 0);
+    return { flops: 2 * macCount(graph, node), bytes, kind: 'other' };
   };
+  return { bytesOf, workOf, timeOf: (node) => (isView(graph, node) ? 0 : nodeCost(graph, node)) };
 }
 
 /** A fusible kernel is nearly free, unless its output must be stored. */
@@ -38,72 +54,40 @@ export function compiledCosts(
       .flatMap(inputsOf)
       .map((id) => rootOf(graph, id)),
   );
-  const timeOf = (node: Node) => {
+  const trafficOf = (node: Node) => {
     if (isView(graph, node) || node.kernel === 'SplitV') return 0;
-    const traffic = total([...inputsOf(node), ...node.outputs]);
-    if (isContraction(node)) {
-      const slowdown = node.kernel.startsWith('Attention') ? attentionSlowdown : 1;
-      return Math.max(traffic, (slowdown * macCount(graph, node)) / gpuMacsPerByte[precision]);
-    }
-    if (!isFusible(node) || node.role === 'weightGradient') return traffic;
+    if (!isFusible(node) || node.role === 'weightGradient') return total(inputsOf(node)) + total(node.outputs);
     return total(node.outputs) * (factors.has(node.outputs[0] as ValueId) ? 2 : 1 / 32);
   };
-  return { bytesOf, timeOf };
-}
-
-export function totalTime(nodes: Iterable<Node>, { timeOf }: Costs): number {
-  return [...nodes].reduce((sum, node) => sum + timeOf(node), 0);
-}
-
-export interface Timing {
-  time: number;
-  /** The time of recomputation as a fraction of the forward pass. */
-  recomputedFraction: number;
-}
-
-/** Launching a segment and the fusion lost at its borders take about 50 µs of a GPU, and a kernel about 2 µs. */
-const launchTime = { segment: 2e8, kernel: 8e6 };
-
-/** @param segments 0 for an eager engine */
-export function stepTiming({ nodes }: Graph, costs: Costs, recomputedTime: number, segments: number): Timing {
-  const forward = nodes.filter(({ role }) => role === 'forward');
-  const kernels = segments === 0 ? 0 : nodes.filter((node) => !isFusible(node)).length;
-  return {
-    time: totalTime(nodes, costs) + recomputedTime + segments * launchTime.segment + kernels * launchTime.kernel,
-    recomputedFraction: recomputedTime / totalTime(forward, costs),
+  const kindOf = (node: Node): KernelWork['kind'] => {
+    if (isFusible(node)) return 'fused';
+    return node.kernel.startsWith('Attention') ? 'attention' : 'other';
   };
-}
-
-/** The roofline time of a segment's kernels, their multiply-accumulates, and the number of those that are not fused. */
-export interface SegmentWork {
-  time: number;
-  macs: number;
-  kernels: number;
-}
-
-export function segmentWork(graph: Graph, nodes: readonly Node[], costs: Costs): SegmentWork {
-  return {
-    time: totalTime(nodes, costs),
-    macs: nodes.reduce((sum, node) => sum + macCount(graph, node), 0),
-    kernels: nodes.filter((node) => !isFusible(node)).length,
+  const work = graph.nodes.map((node) => ({
+    flops: isContraction(node) ? 2 * macCount(graph, node) : 0,
+    bytes: trafficOf(node),
+    kind: kindOf(node),
+  }));
+  const timeOf = ({ id }: Node) => {
+    const { flops, bytes, kind } = work[id]!;
+    const slowdown = kind === 'attention' ? attentionSlowdown : 1;
+    return Math.max(bytes, (slowdown * flops) / 2 / gpuMacsPerByte[precision]);
   };
-}
-
-/** The work of a segment that only copies or updates tensors, which moves `traffic` bytes for each that it writes. */
-export function elementwiseWork({ calls, values, results, updates }: Computation, traffic: number): SegmentWork {
-  const rows = new Map(calls.flatMap(({ inputs, outputs }) => ('row' in inputs ? [[outputs[0], inputs['row']]] : [])));
-  const written = [...results, ...updates.map(({ value }) => Number(rows.get(value) ?? value))];
-  return { time: traffic * written.reduce((sum, id) => sum + tensorBytes(values[id]!), 0), macs: 0, kernels: 0 };
+  return { bytesOf, workOf: ({ id }) => work[id]!, timeOf };
 }
 
 /**
- * A choice between plans assumes these speeds, so that all ranks and attempts choose alike. The memory is that of an
- * H100. It stands in for that of CPUs too, whose plans are thus compared by their arithmetic and their communication.
+ * The work of a segment that copies tensors, or of the updates in any segment.
+ * @param traffic the bytes that it moves for each that it writes
  */
-export const assumedSpeeds = { bytesPerSecond: 3e12, cpuMacsPerSecond: 1.5e10 };
+export function writingWork({ calls, values, results, updates }: Computation, traffic: number): KernelWork {
+  const rows = new Map(calls.flatMap(({ inputs, outputs }) => ('row' in inputs ? [[outputs[0], inputs['row']]] : [])));
+  const written = [...results, ...updates.map(({ value }) => Number(rows.get(value) ?? value))];
+  return { flops: 0, bytes: traffic * written.reduce((sum, id) => sum + tensorBytes(values[id]!), 0), kind: 'fused' };
+}
 
-export function assumedSeconds({ time, macs, kernels }: SegmentWork, device: EngineSettings['device']): number {
-  const { bytesPerSecond, cpuMacsPerSecond } = assumedSpeeds;
-  if (device === 'cpu') return time / bytesPerSecond + macs / cpuMacsPerSecond;
-  return (time + launchTime.segment + kernels * launchTime.kernel) / bytesPerSecond;
+/** The kernels of a forward pass, and those of them that the backward pass runs again. */
+export interface RecomputedWork {
+  forward: readonly KernelWork[];
+  recomputed: readonly KernelWork[];
 }

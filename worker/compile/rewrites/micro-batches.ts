@@ -32,6 +32,13 @@ function modelNodes(graph: Graph) {
   );
 }
 
+const lossAccumulatorName = 'the loss';
+
+/** The variable that {@link withMicroBatchAccumulation} adds. */
+export function lossAccumulatorOf({ variables }: Graph): Variable {
+  return variables.find(({ name, kind }) => kind === 'accumulated' && name === lossAccumulatorName)!;
+}
+
 /** Makes the graph of one of `count` micro-batches accumulate their mean loss, and scale its gradients for a mean. */
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
@@ -58,7 +65,7 @@ export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
     const origin = { layer: variable.layer, role: 'weightGradient' } as const;
     return { ...variable, localGradient: editor.scale(origin, variable.localGradient, 1 / count) };
   });
-  const accumulator = { name: 'the loss', kind: 'accumulated', shape: [], layer: graph.layerCount } as const;
+  const accumulator = { name: lossAccumulatorName, kind: 'accumulated', shape: [], layer: graph.layerCount } as const;
   variables.push({ ...accumulator, index: variables.length, value: previousLoss, localGradient: loss });
   return editor.finish({ feeds, variables, loss });
 }

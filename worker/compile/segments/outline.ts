@@ -1,16 +1,8 @@
 import { type EngineSettings, segmentKernel } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
-import { cpuSlowdown, type Partition, partition, segmentCount } from '../../graph/partition.ts';
+import { cpuSlowdown, type Partition, partition, repeatedSegmentCount, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
-import {
-  compiledCosts,
-  elementwiseWork,
-  type SegmentWork,
-  segmentWork,
-  stepTiming,
-  type Timing,
-  totalTime,
-} from '../recomputation/costs.ts';
+import { compiledCosts, type KernelWork, type RecomputedWork, writingWork } from '../recomputation/costs.ts';
 import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { chunkBarriers } from '../rewrites/chunk-loss.ts';
@@ -46,9 +38,16 @@ function rewrite(captured: Graph): Graph {
   return once(captured, 'rewrite', () => splitBatchNorm(batchMatMuls(fuseReluLimit(captured))));
 }
 
-export function defaultForwardSegments(captured: Graph, reducesOnCpu: boolean): number {
-  return segmentCount(rewrite(captured), reducesOnCpu ? cpuSlowdown : 1);
+/** @param hasPeers whether there is communication to overlap */
+export function defaultForwardSegments(captured: Graph, device: EngineSettings['device'], hasPeers: boolean): number {
+  const slowdown = device === 'cpu' && hasPeers ? cpuSlowdown : 1;
+  const { repeats } = captured;
+  if (repeats === undefined) return segmentCount(rewrite(captured), slowdown);
+  return Math.max(segmentCount(captured, slowdown), repeatedSegmentCount(captured, repeats, device));
 }
+
+/** AdamW with clipping moves 32 bytes per parameter, of which it writes 12. A copy reads what it writes. */
+const trafficPerWrittenByte = { update: 32 / 12, copy: 2 };
 
 /** Moves the nodes of a captured graph into segments, and collects those as the nodes of a new graph. */
 export class Outliner {
@@ -58,11 +57,11 @@ export class Outliner {
   readonly middle: number;
   /** The whole tensor of each sharded weight that the graph has, by name. */
   readonly sharded: ReadonlyMap<string, ValueId>;
-  readonly timing: () => Timing;
-  /** By node id. */
-  readonly work: SegmentWork[] = [];
+  readonly recomputation: RecomputedWork;
+  /** The kernels of each node, by its id. */
+  readonly work: KernelWork[][] = [];
   /** By segment. */
-  readonly #segmentWork: readonly SegmentWork[];
+  readonly #segmentWork: readonly KernelWork[][];
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
   /** The segment of the node that produces each value or, for a variable, first reads it. */
@@ -89,11 +88,12 @@ export class Outliner {
     );
     this.#recomputed = inlined.union(selected);
     this.step = new StepValues(graph, types, this.#recomputed);
-    this.timing = () => stepTiming(graph, costs, totalTime(selected, costs), 2 * parts.middle + 1);
+    const forward = graph.nodes.filter(({ role }) => role === 'forward');
+    this.recomputation = { forward: forward.map(costs.workOf), recomputed: [...selected].map(costs.workOf) };
     const computed = Map.groupBy(graph.nodes, ({ id }) => parts.segmentOf[id]!);
     const repeated = Map.groupBy(selected, ({ id }) => 2 * parts.middle - parts.segmentOf[id]!);
     this.#segmentWork = Array.from({ length: 2 * parts.middle + 1 }, (_, at) =>
-      segmentWork(graph, [...(computed.get(at) ?? []), ...(repeated.get(at) ?? [])], costs),
+      [...(computed.get(at) ?? []), ...(repeated.get(at) ?? [])].map(costs.workOf),
     );
     for (const node of this.source.nodes.toReversed()) {
       for (const id of [...inputsOf(node), ...node.outputs])
@@ -150,7 +150,7 @@ export class Outliner {
       const outputs = [...segment.saved.keys()].filter((id) => needed.has(id));
       const role = at < this.middle || this.source.loss === undefined ? 'forward' : 'backward';
       const run = this.addNode(segment, { role, layer: this.#firstLayer(at) }, outputs, keys);
-      this.work[run.node] = this.#segmentWork[at]!;
+      this.work[run.node] = [...this.work[run.node]!, ...this.#segmentWork[at]!];
       return run;
     });
     return { uploads, runs };
@@ -166,8 +166,10 @@ export class Outliner {
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
     const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
-    // AdamW with clipping moves 32 bytes per parameter, of which it writes 12.
-    this.work.push(elementwiseWork(attrs.computation, place.role === 'update' ? 32 / 12 : 2));
+    // The results of a forward or backward segment count as the work of its kernels.
+    const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
+    const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
+    this.work.push([writingWork(written, trafficPerWrittenByte[optimizes ? 'update' : 'copy'])]);
     return { kind: 'run', node: id };
   }
 

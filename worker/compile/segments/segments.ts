@@ -3,6 +3,7 @@ import type { Graph, Resident, ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import type { StepVariants } from '../../memory/plan.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
+import { lossAccumulatorOf } from '../rewrites/micro-batches.ts';
 import { firstUse, repeatGathers, scheduleGathers, type WeightGathers } from './all-gathers.ts';
 import {
   type GradientBuffer,
@@ -38,12 +39,14 @@ export interface SegmentOptions extends OutlineOptions {
   sharding?: ShardingOptions | undefined;
   /** The host decides whether to run the updates, from the result of `finiteCheck`. Requires `allReduce`. */
   skipsNonFinite?: boolean;
+  /** See `StepVariants.resetLoss`. */
+  resetsLoss?: boolean;
 }
 
 export interface SegmentedStep extends StepVariants {
   graph: Graph;
   buckets: readonly Bucket[];
-  timing: Outliner['timing'];
+  recomputation: Outliner['recomputation'];
   work: Outliner['work'];
   /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
@@ -108,6 +111,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   const accumulates = sharding?.accumulates || source.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? stepActions(parts, true) : undefined;
   const finiteCheck = skipsNonFinite ? checkFinite(outliner, exchange) : undefined;
+  const resetLoss = options.resetsLoss ? resetLossAccumulator(outliner) : undefined;
   const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...exchange.residents];
   const graph = { ...outliner.graph(), loss, residents };
   return {
@@ -116,8 +120,9 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     actions,
     accumulating,
     finiteCheck,
+    resetLoss,
     prologue: sharded?.prologue,
-    timing: outliner.timing,
+    recomputation: outliner.recomputation,
     work: outliner.work,
     gathers: sharded?.weightGathers(options.forwardSegments),
   };
@@ -225,6 +230,13 @@ function deferredUpdate(
   const layer = Math.min(...gradients.map(([variable]) => variable.layer));
   const actions = [...buffers.flatMap((buffer) => waits(buffer)), outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
+}
+
+function resetLossAccumulator(outliner: Outliner): Action[] {
+  const { value, layer } = lossAccumulatorOf(outliner.source);
+  const segment = new SegmentBuilder(outliner.step);
+  segment.assign(value, fill(segment, [], 0));
+  return [outliner.addNode(segment, { role: 'copy', layer })];
 }
 
 function checkFinite(outliner: Outliner, exchange: GradientExchange<ShardCopies>): Action[] {

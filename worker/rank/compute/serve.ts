@@ -10,7 +10,13 @@ import {
 import { openAllReduce } from '../../communication/open.ts';
 import { hasTwoLevels } from '../../communication/schedule/sharding.ts';
 import { bucketBytes } from '../../communication/types.ts';
-import { buildOptionsOf, buildTraining, type CompiledTraining, describeTraining } from '../../compile/build.ts';
+import {
+  buildOptionsOf,
+  buildTraining,
+  type CompiledTraining,
+  describeTraining,
+  hostMemoryProblem,
+} from '../../compile/build.ts';
 import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -161,6 +167,7 @@ class Compute {
         const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
         this.#post({ kind: 'pretrained', source, names });
       },
+      choices: this.#store,
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
@@ -173,6 +180,8 @@ class Compute {
     const summaries = fingerprint?.summaries ?? [];
     const truncation = summaries.flatMap(({ warning }) => warning ?? []).join('; ');
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
+    const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
+    if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
     // In other precisions, plain attention is the only kind.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];

@@ -3,9 +3,9 @@ import { maxWaitedShare, networkAdvice } from '../../communication/schedule/advi
 import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { computeSecondsOf } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
-import { comparableTime } from '../../compile/budget/sharding-search.ts';
-import type { BuildSummary } from '../../compile/summary.ts';
-import { assumedUpdateSeconds, type ModelledUpdate } from '../../compile/update-operations.ts';
+import { isBetter } from '../../compile/budget/estimate.ts';
+import type { BuildSummary, Contender } from '../../compile/summary.ts';
+import { timeOfUpdate } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
 import { secondsIn } from '../../timeline/delay-breakdown.ts';
 import { type RecordedStep, withMeasuredTimes } from '../../timeline/recorded-step.ts';
@@ -17,20 +17,20 @@ interface Agreed {
 
 /** Says so if `memory.sharding: Auto` would have chosen otherwise at the measured bandwidth. */
 export function bandwidthAdvice(
-  built: ModelledUpdate & Pick<BuildSummary, 'rival'>,
+  { rivalry }: Pick<BuildSummary, 'rivalry'>,
   { plan, constants }: Agreed,
-  device: 'cpu' | 'gpu',
 ): string | undefined {
-  const { rival } = built;
-  if (rival === undefined) return undefined;
+  if (rivalry === undefined) return undefined;
   const bitsPerSecond = nodeBitsPerSecond(constants, plan);
-  const timeOf = (update: ModelledUpdate) =>
-    comparableTime(update.sharding, assumedUpdateSeconds(update, plan, device, bitsPerSecond));
-  if (timeOf(built) <= timeOf(rival)) return undefined;
+  const machine = { ...rivalry.machine, link: { ...rivalry.machine.link, bitsPerSecond } };
+  const onMeasuredLink = ({ candidate, terms }: Contender) => ({ ...candidate, ...timeOfUpdate(terms, machine) });
+  const chosen = onMeasuredLink(rivalry.chosen);
+  const rival = onMeasuredLink(rivalry.rival);
+  if (!isBetter(rival, chosen, machine)) return undefined;
   const rate = formatBitRate(bitsPerSecond);
   return (
-    `At the measured ${rate} per node, memory.sharding: Auto would choose ${rival.sharding} instead of ` +
-    `${built.sharding}; set communication.bandwidth: ${rate.replace(' ', '')}.`
+    `At the measured ${rate} per node, memory.sharding: Auto would choose ${rival.strategy.sharding} instead of ` +
+    `${chosen.strategy.sharding}; set communication.bandwidth: ${rate.replace(' ', '')}.`
   );
 }
 

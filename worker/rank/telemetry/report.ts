@@ -134,7 +134,7 @@ export function withAdvice(run: Run, communication: Pick<WorkerConfig['communica
   if (built === undefined || agreed === undefined || network === undefined || run.rank > 0) return run;
   const isOwn = timeline?.constants === agreed.constants;
   const sentences = [
-    bandwidthAdvice(built, agreed, run.settings.device),
+    bandwidthAdvice(built, agreed),
     isOwn ? waitingAdvice(built, agreed, timeline.steps, communication) : undefined,
   ].filter((sentence) => sentence !== undefined);
   const { advice: _, ...link } = network;

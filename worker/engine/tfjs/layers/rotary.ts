@@ -1,4 +1,5 @@
 import * as tf from '@tensorflow/tfjs-core';
+import { immutableData } from '../../tensor.ts';
 
 /**
  * Hugging Face's `rope_theta`, or for scaled variants such as Llama 3's, its `inv_freq`: `headDim / 2` frequencies in
@@ -23,12 +24,13 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary): tf.Tensor4D {
   );
 }
 
-/** All layers of a model use the same tables, and computing them dominates tracing. */
-let cached: { key: string; tables: Float32Array[] } | undefined;
+/** The layers of a model share one or two pairs of tables, and computing them would dominate tracing. */
+let cached: { key: string; tables: Float32Array[] }[] = [];
 
 function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {
   const key = JSON.stringify([rotary, length, pairs]);
-  if (cached?.key === key) return cached.tables;
+  const known = cached.find((entry) => entry.key === key);
+  if (known !== undefined) return known.tables;
   const { frequencies, scale = 1 } =
     'theta' in rotary
       ? { frequencies: Array.from({ length: pairs }, (_, pair) => rotary.theta ** (-pair / pairs)) }
@@ -36,9 +38,8 @@ function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[]
   const angles = new Float64Array(length * pairs).map(
     (_, at) => Math.floor(at / pairs) * (frequencies[at % pairs] as number),
   );
-  cached = {
-    key,
-    tables: [Math.cos, Math.sin].map((of) => new Float32Array(angles.map((angle) => scale * of(angle)))),
-  };
-  return cached.tables;
+  const tables = [Math.cos, Math.sin].map((of) => new Float32Array(angles.map((angle) => scale * of(angle))));
+  for (const table of tables) immutableData.add(table);
+  cached = [...cached.slice(-1), { key, tables }];
+  return tables;
 }

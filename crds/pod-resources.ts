@@ -1,0 +1,59 @@
+import path from 'node:path/posix';
+import { z } from 'zod';
+import { isS3Url, volumePath } from './checkpoint.ts';
+import { parseQuantity } from './quantity.ts';
+import type { TrainingJobSpec } from './trainingjob.ts';
+
+/** What the planner must know about a worker's pod. */
+export const podResources = z.strictObject({
+  /** The worker container's CPU request, or else its limit. */
+  cpus: z.number().optional(),
+  /** Its memory limit, or else its request. */
+  memoryBytes: z.number().optional(),
+  /** See {@link mayShareStorage}. */
+  hasSharedStorage: z.boolean().optional(),
+});
+export type PodResources = z.output<typeof podResources>;
+
+type Spec = Pick<TrainingJobSpec, 'workers' | 'checkpoint'>;
+
+/** The fields of a pod template that matter here. */
+interface PodSpec {
+  containers?: {
+    resources?: Partial<Record<'requests' | 'limits', Record<string, unknown>>>;
+    volumeMounts?: { name?: string; mountPath: string }[];
+  }[];
+  volumes?: { name: string; emptyDir?: object; ephemeral?: object }[];
+}
+
+function podSpecOf({ workers }: Spec): PodSpec {
+  return (workers.template?.spec ?? {}) as PodSpec;
+}
+
+export function podResourcesOf(spec: Spec): PodResources {
+  const { requests, limits } = podSpecOf(spec).containers?.[0]?.resources ?? {};
+  return {
+    cpus: parseQuantity(requests?.['cpu'] ?? limits?.['cpu']) || undefined,
+    memoryBytes: parseQuantity(limits?.['memory'] ?? requests?.['memory']) || undefined,
+    hasSharedStorage: mayShareStorage(spec),
+  };
+}
+
+/**
+ * False if the spec shows that the pods cannot share the checkpoint directory. A webhook may add a volume, and a volume
+ * may or may not be shared, so in those cases the workers find out.
+ */
+export function mayShareStorage(spec: Spec): boolean {
+  const { workers, checkpoint } = spec;
+  if (workers.replicas < 2 || isS3Url(checkpoint.directory)) return true;
+  const { containers = [], volumes = [] } = podSpecOf(spec);
+  const directory = `${path.resolve(volumePath, checkpoint.directory)}/`;
+  const [nearest] = (containers[0]?.volumeMounts ?? [])
+    .map(({ name, mountPath }) => ({ name, prefix: path.join('/', mountPath, '/') }))
+    .filter(({ prefix }) => directory.startsWith(prefix))
+    .sort((a, b) => b.prefix.length - a.prefix.length);
+  // Of the volumes that the operator adds, only rank 0 mounts the first, and the second is an emptyDir.
+  if (nearest === undefined) return ![volumePath, '/tmp'].some((mountPath) => directory.startsWith(`${mountPath}/`));
+  const volume = volumes.find(({ name }) => name === nearest.name);
+  return volume?.emptyDir === undefined && volume?.ephemeral === undefined;
+}

@@ -1,0 +1,47 @@
+import assert from 'node:assert/strict';
+import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
+import { summaryLines } from './summary.ts';
+
+const gib = 2 ** 30;
+const prediction = {
+  name: 'chat',
+  workers: 4,
+  ranks: 32,
+  globalBatchSize: 64,
+  steps: 600,
+  settings: { device: 'gpu', precision: 'bfloat16' },
+  gpu: { name: 'h100', memoryBytes: 79 * gib, isAssumed: true },
+  peakBytes: 60 * gib,
+  hostBytes: 10 * gib,
+} as Prediction;
+const forecast: Forecast = {
+  computeSeconds: 2,
+  exposedSeconds: 10,
+  gradientAccumulationSteps: 2,
+  limit: 'network',
+  bitsPerSecond: 25e9,
+  isBandwidthAssumed: true,
+  advice: undefined,
+  fewerPods: { pods: 1, gradientAccumulationSteps: 8, updateSeconds: 8 },
+  strategy: 'Optimizer sharding',
+  budgetBytes: 71 * gib,
+  podMemoryBytes: 128 * gib,
+};
+
+describe('summaryLines', () => {
+  it('leads with whether the job fits, its times and its limit, and names what is assumed', () => {
+    assert.deepEqual(summaryLines(prediction, forecast), [
+      'chat fits on 4 workers with 8 × H100 (assumed; name yours with --gpu), in 60.0 GiB of 71.0 GiB per rank',
+      '  update    about 12.0 s, of which 10.0 s waiting',
+      '  job       about 1 h 0 min for 300 updates, plus startup, validation and checkpoints',
+      '  limit     the network, at 25 Gbit/s per node (assumed; set communication.bandwidth)',
+      '            1 worker would be faster (1.5×): about 8.00 s per update with globalBatchSize: 16 and gradientAccumulationSteps: 8.',
+      '  plan      Optimizer sharding',
+    ]);
+  });
+
+  it('leads with host memory if a pod has too little', () => {
+    const [verdict] = summaryLines(prediction, { ...forecast, podMemoryBytes: 64 * gib });
+    assert.match(verdict!, /^chat needs 80Gi of host memory per pod, but has 64Gi; otherwise it fits/);
+  });
+});

@@ -1,0 +1,75 @@
+import { formatBitRate, formatBytes, formatSeconds } from '@hayate/worker/format.ts';
+import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
+import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
+
+/** Says whether a job fits, how long it takes and what limits it. */
+export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
+  const { computeSeconds, exposedSeconds, fewerPods, advice } = forecast;
+  const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
+  return [
+    verdict(prediction, forecast),
+    row('update', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
+    row('job', jobText(prediction, forecast)),
+    row('limit', limitText(forecast)),
+    ...(fewerPods === undefined ? [] : [row('', fewerPodsText(prediction, forecast, fewerPods))]),
+    // The first sentence repeats the limit.
+    ...sentencesOf(advice)
+      .slice(1)
+      .map((sentence) => row('', sentence)),
+    row('plan', forecast.strategy),
+  ];
+}
+
+export function row(name: string, text: string): string {
+  return `  ${name.padEnd(10)}${text}`;
+}
+
+export function podRequestBytes({ hostBytes, ranks, workers }: Prediction): number {
+  return (hostBytes * ranks) / workers;
+}
+
+function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinity }: Forecast): string {
+  const { name, workers, ranks, gpu, settings, peakBytes } = prediction;
+  const devices = settings.device === 'cpu' ? '' : ` with ${ranks / workers} × ${gpu?.name.toUpperCase() ?? 'GPU'}`;
+  const machine = `${count(workers, 'worker')}${devices}`;
+  const assumption = gpu?.isAssumed ? ' (assumed; name yours with --gpu)' : '';
+  const memory = `${formatBytes(peakBytes)}${budgetBytes === undefined ? '' : ` of ${formatBytes(budgetBytes)}`} per rank`;
+  const neededBytes = podRequestBytes(prediction);
+  if (neededBytes <= podMemoryBytes) return `${name} fits on ${machine}${assumption}, in ${memory}`;
+  const shortage = `${memoryRequest(neededBytes)} of host memory per pod, but has ${memoryRequest(podMemoryBytes)}`;
+  return `${name} needs ${shortage}; otherwise it fits on ${machine}${assumption}, in ${memory}`;
+}
+
+function jobText({ steps }: Prediction, forecast: Forecast): string {
+  const { computeSeconds, exposedSeconds, gradientAccumulationSteps } = forecast;
+  const timeOf = (updates: number) => formatRoundedSeconds(updates * (computeSeconds + exposedSeconds));
+  if (steps === undefined)
+    return `about ${timeOf(1000)} per 1,000 updates; their number depends on data that is not here`;
+  const updates = Math.ceil(steps / gradientAccumulationSteps);
+  return `about ${timeOf(updates)} for ${count(updates, 'update')}, plus startup, validation and checkpoints`;
+}
+
+function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): string {
+  switch (limit) {
+    case 'computation':
+      return 'computation';
+    case 'memory':
+      return 'memory: the plan computes more in order to fit';
+    case 'linksWithinNode':
+      return 'the links between the ranks of a node';
+    case 'network': {
+      const rate = `${formatBitRate(bitsPerSecond)} per node`;
+      return `the network, at ${rate}${isBandwidthAssumed ? ' (assumed; set communication.bandwidth)' : ''}`;
+    }
+  }
+}
+
+function fewerPodsText(
+  { workers, globalBatchSize }: Prediction,
+  { computeSeconds, exposedSeconds }: Forecast,
+  { pods, gradientAccumulationSteps, updateSeconds }: NonNullable<Forecast['fewerPods']>,
+): string {
+  const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
+  const settings = `globalBatchSize: ${(globalBatchSize * pods) / workers} and gradientAccumulationSteps: ${gradientAccumulationSteps}`;
+  return `${count(pods, 'worker')} would be faster (${speedup}×): about ${formatSeconds(updateSeconds)} per update with ${settings}.`;
+}

@@ -1,0 +1,166 @@
+import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { withBatchSize } from '../graph/model.ts';
+import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
+import { smallestWorldSize } from './budget/fewest-ranks.ts';
+import { largestSize } from './budget/largest-size.ts';
+import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
+import { describeRefusal, type Remedy } from './budget/report.ts';
+import { maxForwardSegments, maxParts } from './budget/search-space.ts';
+import { ignoreFixedBatchSize } from './plan-builder.ts';
+import { workingShards } from './planned-sharding.ts';
+import { Planner } from './planner.ts';
+import { maxRecomputationLevel } from './recomputation/select.ts';
+import { stepWork } from './step-work.ts';
+
+/* What another job would need or gain: one with other ranks, another batch size or other parameters. */
+
+/**
+ * About the smallest world size at which a plan meets the budget, with the same batch per rank and whole pods.
+ * Undefined if there is none.
+ */
+export async function fewestRanks(planner: Planner): Promise<number | undefined> {
+  const { request, target, machine, search, traces } = planner;
+  const { sharding = 'Auto' } = request;
+  if (target.compiler === undefined || sharding === 'None') return undefined;
+  const { ranksPerPod, deviceBytes: budgetBytes } = machine;
+  const smallest = (await search.smallest()).strategy;
+  const kind = sharding === 'Auto' ? 'Full' : sharding;
+  // The segments of a deep model are short already.
+  const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
+  const sharded =
+    smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
+  const peakAt = async (worldSize: number) => {
+    const { estimator } = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
+    return (await estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded))!.deviceBytes;
+  };
+  return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
+}
+
+/** About the largest batch size per rank that meets the budget without micro-batches, or 0. Each try takes a trace. */
+export async function largestBatchSize(planner: Planner): Promise<number> {
+  const { request, target, machine, search } = planner;
+  const smallest = await search.smallest();
+  const base = { ...smallest.strategy, microBatches: 1 };
+  const recomputing = { ...base, recomputation: maxRecomputationLevel };
+  const peakOf = async (batchSize: number) => {
+    const other =
+      batchSize === request.batchSize
+        ? planner
+        : await Planner.trace(withBatchSize(request, batchSize), target).catch(ignoreFixedBatchSize);
+    const chunked = await other?.search.estimate({ ...recomputing, lossChunks: maxParts });
+    const candidates = [
+      chunked ?? (await other?.search.estimate({ ...recomputing, lossChunks: 1 })),
+      await other?.search.estimate(base),
+    ];
+    return Math.min(...candidates.map((candidate) => candidate?.deviceBytes ?? Infinity));
+  };
+  const sizes = { firstSize: request.batchSize, baseBytes: smallest.residentBytes, budgetBytes: machine.deviceBytes };
+  return await largestSize(peakOf, sizes);
+}
+
+/** The job on fewer pods, which accumulate more steps so that an update has the same samples. */
+export interface FewerPods {
+  pods: number;
+  gradientAccumulationSteps: number;
+  updateSeconds: number;
+}
+
+/** The fastest way to run the job on fewer pods, if that is faster than `chosen`. */
+export async function fewerPods(planner: Planner, chosen: Candidate): Promise<FewerPods | undefined> {
+  const { worldSize, ranksPerPod, deviceBytes } = planner.machine;
+  const { gradientAccumulationSteps: steps = 1 } = planner.traces.optimizer;
+  let best: FewerPods | undefined;
+  for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
+    const factor = worldSize / (pods * ranksPerPod);
+    const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
+    // Each further step computes at least half as long as the first, which also runs the optimizer.
+    if (!Number.isInteger(factor) || (factor * chosen.computeSeconds) / 2 > secondsToBeat) continue;
+    const gradientAccumulationSteps = factor * steps;
+    const other = planner.with({
+      ranks: { worldSize: pods * ranksPerPod, ranksPerPod },
+      gradientAccumulationSteps,
+    });
+    if (updateSeconds(await other.search.choose(Infinity)) > secondsToBeat) continue;
+    const candidate = await other.search.choose(deviceBytes);
+    if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
+      best = { pods, gradientAccumulationSteps, updateSeconds: updateSeconds(candidate) };
+  }
+  return best;
+}
+
+/**
+ * Says why no plan can run, and what would help this job.
+ * @param best the candidate that comes closest
+ */
+export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
+  const { machine, target } = planner;
+  const { deviceBytes: budgetBytes } = machine;
+  if (best.deviceBytes <= budgetBytes) {
+    const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
+    return `${problem}; ${sharedStorageAdvice}`;
+  }
+  const { capacityBytes = Infinity } = target;
+  const remedies = [...(await shardingRemedies(planner)), ...modelRemedies(planner, best)];
+  return describeRefusal({ smallest: best, budgetBytes, capacityBytes, isEstimate, remedies });
+}
+
+async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
+  const { request, machine } = planner;
+  const remedies: Remedy[] = [];
+  if ((request.sharding ?? 'Auto') !== 'Auto') {
+    const automatic = await planner.with({ sharding: 'Auto' }).search.choose(machine.deviceBytes);
+    if (canRun(automatic, machine)) remedies.push({ advice: 'set memory.sharding: Auto', savedBytes: Infinity });
+  }
+  const ranks = (await fewestRanks(planner)) ?? 0;
+  if (ranks > machine.worldSize) {
+    const advice = `shard over about ${ranks} ranks with the same batch size per rank`;
+    remedies.push({ advice, savedBytes: Infinity });
+  }
+  return remedies;
+}
+
+/** The bytes that a frozen weight takes in NF4, with its share of the scales. */
+const nf4Bytes = 0.57;
+
+/** The changes to the program that apply to it, each with about the most that it can save. */
+function modelRemedies({ request, target, traces, machine, obstacle }: Planner, smallest: Candidate): Remedy[] {
+  const { graph, described } = traces.training;
+  const { strategy, residentBytes, deviceBytes } = smallest;
+  const { precision } = target.compiler?.settings ?? {};
+  const elementsIn = (weights: readonly { value: number }[]) =>
+    weights.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
+  const trained = elementsIn(graph.variables);
+  const frozen = elementsIn(graph.constants.filter(({ weight }) => weight !== undefined));
+  const isQuantized = graph.nodes.some(({ kernel }) => kernel === 'DequantizeNf4');
+  const canQuantize = precision !== undefined && described.model.pretrained !== undefined && !isQuantized;
+  const frozenBytes = precision === 'bfloat16' ? 2 : 4;
+  const shards = workingShards(strategy.sharding, machine);
+  const savedByFreezing = (bytesPerWeight: number) => residentBytes - (bytesPerWeight * (trained + frozen)) / shards;
+  const liveBytes = withoutAllocatorMargin(deviceBytes, machine.device);
+  const activationBytes = liveBytes - residentBytes;
+
+  const remedies: Remedy[] = [];
+  if (trained > frozen && !isQuantized) {
+    remedies.push({ advice: 'train fewer weights with LoRA', savedBytes: savedByFreezing(frozenBytes) });
+    if (canQuantize)
+      remedies.push({ advice: 'use LoRA with quantization: nf4', savedBytes: savedByFreezing(nf4Bytes) });
+  } else if (canQuantize) {
+    remedies.push({ advice: 'set quantization: nf4', savedBytes: ((frozenBytes - nf4Bytes) * frozen) / shards });
+  }
+  if (precision !== undefined && precision !== 'bfloat16') {
+    const savedBytes = activationBytes / 2 + (isQuantized ? 0 : (2 * frozen) / shards);
+    remedies.push({ advice: 'set training.precision: BFloat16', savedBytes });
+  }
+  if (stepWork(graph, undefined, 'float32').tokens !== undefined)
+    remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
+  const samples = request.batchSize / strategy.microBatches;
+  if (samples > 1) {
+    const why = obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`;
+    remedies.push({ advice: `lower the batch size per rank${why}`, savedBytes: activationBytes * (1 - 1 / samples) });
+  }
+  return remedies.map(({ advice, savedBytes }) => ({
+    advice,
+    savedBytes: deviceBytes - withAllocatorMargin(liveBytes - savedBytes, machine.device),
+  }));
+}

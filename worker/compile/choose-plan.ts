@@ -1,0 +1,101 @@
+import { createHash } from 'node:crypto';
+import { version } from '@hayate/crds/version.ts';
+import type { Computation } from '../engine/computation.ts';
+import type { ExecutableStore } from '../engine/engine.ts';
+import { ConfigurationError } from '../program/program-error.ts';
+import { explainRefusal } from './alternatives.ts';
+import { type Candidate, canRun } from './budget/estimate.ts';
+import { fitBudget } from './budget/fit.ts';
+import { describeChoice } from './budget/report.ts';
+import type { Strategy } from './budget/strategy.ts';
+import { type CompiledPlan, computationsOf } from './plan-builder.ts';
+import type { Planner } from './planner.ts';
+
+/** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
+export interface Choice {
+  strategy: Strategy;
+  /** Tells the user what the memory budget costs, if anything. */
+  note?: string | undefined;
+  /** The strategy that `Auto` might prefer at another bandwidth. */
+  rival?: Candidate | undefined;
+  /** The estimate of `strategy`. Unset if there was nothing to choose from. */
+  estimate?: Candidate | undefined;
+}
+
+/**
+ * Compiles the best plan that fits the machine.
+ * @param store has the choice of rank 0 or of an earlier attempt, which spares the search. It receives a new one.
+ * @throws ConfigurationError if no plan fits, with the smallest budget and what would help
+ */
+export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<CompiledPlan & Choice> {
+  const { search, builder, machine, target } = planner;
+  const { onlyStrategy } = search;
+  if (onlyStrategy !== undefined) return await builder.compile(onlyStrategy);
+
+  const compiled = new Set<Computation>();
+  const compile = async (strategy: Strategy) => {
+    const plan = await builder.compile(strategy);
+    for (const computation of computationsOf(plan.graph, plan.evaluation?.graph)) compiled.add(computation);
+    return plan;
+  };
+  let plan: (CompiledPlan & Choice) | undefined;
+  try {
+    const key = keyOf(planner);
+    const stored = await store?.get(key);
+    if (stored !== undefined) {
+      const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
+      plan = { ...choice, ...(await compile(choice.strategy)) };
+      // Another version of XLA may need more memory.
+      if (plan.peakBytes <= machine.deviceBytes) return plan;
+      plan = undefined;
+    }
+    const found = await searchAndCompile(planner, compile);
+    await store?.put(key, Buffer.from(JSON.stringify(found.choice)));
+    plan = { ...found.choice, ...found.plan };
+    return plan;
+  } finally {
+    // Only now, so that each attempt reuses the executables that it has in common with earlier ones.
+    const kept = new Set(plan ? computationsOf(plan.graph, plan.evaluation?.graph) : []);
+    target.compiler?.unload(compiled.difference(kept));
+  }
+}
+
+async function searchAndCompile(
+  planner: Planner,
+  compile: (strategy: Strategy) => Promise<CompiledPlan>,
+): Promise<{ plan: CompiledPlan; choice: Choice }> {
+  const { search, machine, target } = planner;
+  const { deviceBytes: budgetBytes, worldSize, ranksPerPod } = machine;
+  const { capacityBytes = Infinity, isEstimate = false } = target;
+  const refusal = async (smallest: Candidate, isEstimated: boolean) =>
+    new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
+
+  // An estimate that exceeds only the budget may be too high. But autotuning a step that exceeds the whole GPU could
+  // itself run out of memory.
+  const first = await search.choose(budgetBytes);
+  if (!canRun(first, { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) }))
+    throw await refusal(first, true);
+  const { chosen, ...plan } = await fitBudget(search, budgetBytes, compile);
+  const verified = { ...chosen, deviceBytes: plan.peakBytes, residentBytes: plan.plan.baseBytes };
+  if (!canRun(verified, machine)) throw await refusal(verified, isEstimate);
+
+  const fastest = await search.choose(Infinity);
+  const choice = {
+    strategy: chosen.strategy,
+    note: chosen === fastest ? undefined : describeChoice(budgetBytes, fastest, chosen),
+    rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
+    estimate: chosen,
+  };
+  return { plan, choice };
+}
+
+/** A SHA-256 of everything that the search depends on. */
+function keyOf({ request, traces, machine, target, search }: Planner): string {
+  const { recycling, bucketSizes, gradientType, maxSkippedSteps } = request;
+  const options = { recycling, bucketSizes, gradientType, maxSkippedSteps, settings: target.compiler?.settings };
+  const { signatures, optimizer, evaluation } = traces;
+  const program = { signatures, optimizer, metrics: evaluation?.metrics };
+  return createHash('sha256')
+    .update(JSON.stringify({ version, program, machine, options, spaces: search.spaces }))
+    .digest('hex');
+}

@@ -1,0 +1,203 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { Graph, Node, Repeats } from '../graph/graph.ts';
+import { blocksPerSegment } from '../graph/partition.ts';
+import type { Plan } from '../memory/plan.ts';
+import type { Estimate } from './budget/estimate.ts';
+import { secondsOfKernels } from './machine.ts';
+import { withAllocatorMargin } from './budget/peak.ts';
+import type { Strategy } from './budget/strategy.ts';
+import { stateHostBytes, stepHostBytes } from './host-memory.ts';
+import { stateInitializers } from './initial-state.ts';
+import { evaluationChunks, type PlanBuilder } from './plan-builder.ts';
+import { type OrderedStep, plannedSharding } from './plan-step.ts';
+import { estimatedBytes } from './plan-target.ts';
+import { withWholeFeeds } from './rewrites/micro-batches.ts';
+import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
+
+/*
+ * Estimates a strategy by building its plan without compiling it. A deep model of equal layers is built at two shallow
+ * depths instead, since every figure grows linearly with the depth: the memory in each phase of the step, the
+ * computation and the communication. The work of an estimate thus does not depend on the depth.
+ */
+
+/** The figures of one plan that was built. */
+interface Sample {
+  /** The peak of live bytes in each phase. The phases of a deep model grow at different rates. */
+  peaks: ReadonlyMap<string, number>;
+  residentBytes: number;
+  /** See `stepHostBytes`. */
+  hostBytes: number;
+  forwardSeconds: number;
+  recomputedSeconds: number;
+  update: ModelledUpdate;
+}
+
+/** A strategy's figures are the weighted sum of those of its samples. The weights add up to 1. */
+type Samples = readonly { weight: number; sample: Sample }[];
+
+export class Estimator {
+  readonly #builder: PlanBuilder;
+  readonly #samples = new Map<string, Sample | undefined>();
+  readonly #validationBytes = new Map<string, number>();
+  readonly #stateHostBytes = new Map<ShardingKind, number>();
+
+  constructor(builder: PlanBuilder) {
+    this.#builder = builder;
+  }
+
+  /** What a strategy costs on the builder's machine. Undefined if it does not apply to the model. */
+  async estimate(strategy: Strategy): Promise<Estimate | undefined> {
+    const samples = await this.#samplesOf(strategy);
+    if (samples === undefined) return undefined;
+    const { machine, request } = this.#builder;
+    request.onEstimate?.();
+    const total = (figureOf: (sample: Sample) => number) =>
+      samples.reduce((sum, { weight, sample }) => sum + weight * figureOf(sample), 0);
+    const phases = [...samples[0]!.sample.peaks.keys()].filter((phase) =>
+      samples.every(({ sample }) => sample.peaks.has(phase)),
+    );
+    const liveBytes = Math.max(...phases.map((phase) => total(({ peaks }) => peaks.get(phase)!)));
+    const deviceBytes = withAllocatorMargin(Math.round(liveBytes), machine.device);
+    const engineHostBytes = machine.device === 'cpu' ? deviceBytes : 0;
+    const rankHostBytes = this.#stateBytes(strategy.sharding) + total(({ hostBytes }) => hostBytes) + engineHostBytes;
+    return {
+      deviceBytes,
+      residentBytes: Math.round(total(({ residentBytes }) => residentBytes)),
+      hostBytes: Math.round(machine.ranksPerPod * rankHostBytes),
+      needsSharedStorage: strategy.sharding === 'Full' && machine.worldSize > machine.ranksPerPod,
+      ...timeOfUpdate(updatesOf(samples), machine),
+      recomputedFraction: total((sample) => sample.recomputedSeconds) / total((sample) => sample.forwardSeconds),
+    };
+  }
+
+  /** What it takes to estimate the time of a strategy on other links. The strategy must apply. */
+  async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
+    return updatesOf((await this.#samplesOf(strategy))!);
+  }
+
+  async #samplesOf(strategy: Strategy): Promise<Samples | undefined> {
+    const { repeats } = this.#builder.traces.training.graph;
+    const depths = repeats && shallowDepths(repeats, strategy.forwardSegments);
+    const folds = depths?.every(({ periods }) => this.#builder.canFold(periods));
+    const parts = folds
+      ? uniformStrategies(strategy).flatMap((uniform) =>
+          depths!.map(({ periods, weight }) => ({ ...uniform, periods, weight: weight * uniform.weight })),
+        )
+      : [{ strategy, periods: undefined, weight: 1 }];
+    const samples: Samples[number][] = [];
+    for (const part of parts) {
+      const key = JSON.stringify([part.strategy, part.periods]);
+      if (!this.#samples.has(key)) this.#samples.set(key, await this.#build(part.strategy, part.periods));
+      const sample = this.#samples.get(key);
+      if (sample === undefined) return undefined;
+      samples.push({ weight: part.weight, sample });
+    }
+    return samples;
+  }
+
+  async #build(strategy: Strategy, periods: number | undefined): Promise<Sample | undefined> {
+    const { target, machine, traces } = this.#builder;
+    const step = await this.#builder.orderStep(strategy, periods);
+    if (step === undefined) return undefined;
+    const { graph, recomputation } = step;
+    const nodeBytes = estimatedBytes(target)(graph);
+    const { plan } = step.plan(() => nodeBytes);
+    const depth = periods === undefined ? 1 : periods / traces.training.graph.repeats!.count;
+    const peaks =
+      periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, depth * strategy.forwardSegments);
+    peaks.set('step', plan.peak.bytes);
+    peaks.set('validation', plan.baseBytes + this.#validationBytesOf(strategy, step, periods));
+    const planned = { ...step, graph: withWholeFeeds(graph, strategy.microBatches), device: machine.device };
+    const countsAhead = traces.training.countGraph !== undefined;
+    return {
+      peaks,
+      residentBytes: plan.baseBytes,
+      hostBytes: stepHostBytes({ ...planned, optimizer: traces.optimizer, countsAhead }, machine.worldSize),
+      forwardSeconds: secondsOfKernels(recomputation.forward, machine.speeds),
+      recomputedSeconds: secondsOfKernels(recomputation.recomputed, machine.speeds),
+      update: this.#builder.modelUpdate(step, plan),
+    };
+  }
+
+  /** The bytes that validation needs besides the resident ones. Many strategies validate alike. */
+  #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): number {
+    const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
+    const key = JSON.stringify([periods, evaluationChunks(strategy), gathering]);
+    if (!this.#validationBytes.has(key)) {
+      const ordered = this.#builder.orderEvaluation(strategy, step, periods);
+      this.#validationBytes.set(key, ordered?.plan(step.graph, estimatedBytes(this.#builder.target)).extraBytes ?? 0);
+    }
+    return this.#validationBytes.get(key)!;
+  }
+
+  #stateBytes(kind: ShardingKind): number {
+    if (!this.#stateHostBytes.has(kind)) {
+      const { traces, machine } = this.#builder;
+      const initializers = stateInitializers(traces.training, traces.optimizer);
+      const sharding = plannedSharding(traces.training.graph, kind, machine);
+      this.#stateHostBytes.set(kind, stateHostBytes({ initializers, sharding, ...machine }, machine.worldSize));
+    }
+    return this.#stateHostBytes.get(kind)!;
+  }
+}
+
+function updatesOf(samples: Samples): WeightedUpdate[] {
+  return samples.map(({ weight, sample }) => ({ weight, update: sample.update }));
+}
+
+/**
+ * Two numbers of periods, with the weights that extrapolate from them to the whole model. Both end in the same
+ * segments as the whole model. Undefined if they would be no less work.
+ */
+function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
+  const stride = blocksPerSegment(repeats, forwardSegments);
+  let step = 1;
+  while ((step * repeats.blocks) % stride !== 0) step += 1;
+  // The first segment is not typical, so there must be a second.
+  let fewer = repeats.count % step;
+  while (fewer * repeats.blocks < 2 * stride) fewer += step;
+  const more = fewer + step;
+  if (fewer + more >= repeats.count) return undefined;
+  const weight = (repeats.count - fewer) / step;
+  return [
+    { periods: fewer, weight: 1 - weight },
+    { periods: more, weight },
+  ];
+}
+
+/** A strategy that treats some layers otherwise than the rest, as a weighted sum of strategies that treat all alike. */
+function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
+  const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
+  if (dimension === undefined) return [{ strategy, weight: 1 }];
+  const lower = Math.floor(strategy[dimension]);
+  const share = strategy[dimension] - lower;
+  const part = (value: number, weight: number) =>
+    uniformStrategies({ ...strategy, [dimension]: value }).map((each) => ({ ...each, weight: weight * each.weight }));
+  return [...part(lower, 1 - share), ...part(lower + 1, share)];
+}
+
+/**
+ * The peak in each layer's part of each pass. Layers from the repeated ones on are counted from the end, so that a
+ * phase has the same name at every depth. The first repeated segment is left out, since a deeper model has a typical one
+ * in its place.
+ */
+function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
+  const repeats = graph.repeats!;
+  const segmentLayers = (blocksPerSegment(repeats, forwardSegments) * repeats.period) / repeats.blocks;
+  const phaseOf = ({ role, layer }: Node) => {
+    if (layer < repeats.firstLayer) return `${role} ${layer}`;
+    return layer < repeats.firstLayer + segmentLayers ? undefined : `${role} ${layer - graph.layerCount}`;
+  };
+  const peaks = new Map<string, number>();
+  for (const { events, liveBytes } of [plan.steady, plan.accumulating?.steady ?? plan.steady]) {
+    let phase: string | undefined = 'start';
+    events.forEach((event, at) => {
+      if (event.kind !== 'run') return;
+      const node = graph.nodes[event.node]!;
+      if (node.role !== 'update' && node.role !== 'copy') phase = phaseOf(node);
+      const bytes = (liveBytes[at - 1] ?? plan.baseBytes) + nodeBytes(node);
+      if (phase !== undefined) peaks.set(phase, Math.max(bytes, peaks.get(phase) ?? 0));
+    });
+  }
+  return peaks;
+}

@@ -1,0 +1,127 @@
+import type { PodResources } from '@hayate/crds/pod-resources.ts';
+import type { Link } from '../communication/schedule/cost.ts';
+import type { EngineSettings } from '../engine/engine.ts';
+import type { GpuModel } from '../engine/gpu-models.ts';
+import type { PodRanks } from './planned-sharding.ts';
+import type { KernelWork } from './recomputation/costs.ts';
+
+/**
+ * What a job runs on, as the cost model sees it. It follows from the job's spec and the model of the device. Nothing is
+ * measured, so that every rank, every restart and `hayate plan` choose the same plan.
+ */
+export interface Machine extends Required<PodRanks> {
+  device: EngineSettings['device'];
+  /** The memory budget of a rank, or infinity. */
+  deviceBytes: number;
+  /** Of a pod, or infinity. */
+  hostBytes: number;
+  /** Whether all pods can write to the checkpoint directory. */
+  hasSharedStorage: boolean;
+  speeds: Speeds;
+  link: Record<keyof Link, number>;
+}
+
+/** The speeds that the kernels of one rank attain. */
+export interface Speeds {
+  matmulFlopsPerSecond: number;
+  attentionFlopsPerSecond: number;
+  memoryBytesPerSecond: number;
+  /** To launch a kernel that is not fused. */
+  kernelSeconds: number;
+  /** To launch a segment, including the fusion that is lost at its borders. */
+  segmentSeconds: number;
+  /** Between two steps, to load a batch and to report. A GPU computes meanwhile. */
+  stepSeconds: number;
+}
+
+export type LinkOverrides = { [Figure in keyof Link]?: number | undefined };
+
+/** The part of a {@link Machine} that a job's spec states. */
+export interface MachineOptions {
+  /** Defaults to one rank. */
+  ranks?: PodRanks;
+  /** The limit for the predicted peak of a rank. By default there is none. */
+  budgetBytes?: number | undefined;
+  /** `communication.bandwidth`. */
+  bitsPerSecond?: number | undefined;
+  /** Replaces figures of the link. */
+  link?: LinkOverrides | undefined;
+  pod?: PodResources | undefined;
+}
+
+/** Ordinary Ethernet. */
+const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
+
+/** The shares of a GPU's published peaks that kernels reach, fitted to the step times of an H200 in docs/benchmarks.md. */
+const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
+/** NCCL's bus bandwidth on 8 H100 is 370 of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
+const gpuLinkEfficiency = 0.82;
+
+/** One core of an x86 server with XLA, fitted to the step times in docs/benchmarks.md. */
+const core = { flopsPerSecond: 4e10, memoryBytesPerSecond: 4e9 };
+/** More cores add no memory bandwidth. */
+const maxCoresForMemory = 8;
+/** The bus bandwidth of a host's loopback device. */
+const loopbackBitsPerSecond = 16e9;
+
+/** @param gpu undefined for CPUs */
+export function machineOf(
+  options: MachineOptions,
+  gpu: GpuModel | undefined,
+  precision: EngineSettings['precision'],
+): Machine {
+  const { worldSize = 1, ranksPerPod = 1 } = options.ranks ?? {};
+  const { cpus = ranksPerPod, memoryBytes, hasSharedStorage = true } = options.pod ?? {};
+  const { link = {} } = options;
+  const localBitsPerSecond = gpu ? 8 * gpuLinkEfficiency * gpu.linkBytesPerSecond : loopbackBitsPerSecond;
+  return {
+    device: gpu ? 'gpu' : 'cpu',
+    worldSize,
+    ranksPerPod,
+    deviceBytes: options.budgetBytes ?? Infinity,
+    // Nodes with GPUs have at least as much host memory as GPU memory.
+    hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
+    hasSharedStorage,
+    // A CPU request is a minimum, so a rank with less than one core usually still gets one.
+    speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),
+    link: {
+      bitsPerSecond: link.bitsPerSecond ?? options.bitsPerSecond ?? defaultLink.bitsPerSecond,
+      localBitsPerSecond: link.localBitsPerSecond ?? localBitsPerSecond,
+      latencySeconds: link.latencySeconds ?? defaultLink.latencySeconds,
+    },
+  };
+}
+
+function gpuSpeeds(gpu: GpuModel, precision: EngineSettings['precision']): Speeds {
+  return {
+    matmulFlopsPerSecond: gpuEfficiency.matmul * gpu.flopsPerSecond[precision],
+    attentionFlopsPerSecond: gpuEfficiency.attention * gpu.flopsPerSecond[precision],
+    memoryBytesPerSecond: gpuEfficiency.memory * gpu.memoryBytesPerSecond,
+    kernelSeconds: 2e-6,
+    segmentSeconds: 50e-6,
+    stepSeconds: 0,
+  };
+}
+
+/** XLA computes bfloat16 in float32 on CPUs, so the precision does not change the speed of arithmetic. */
+function cpuSpeeds(cores: number): Speeds {
+  return {
+    matmulFlopsPerSecond: cores * core.flopsPerSecond,
+    attentionFlopsPerSecond: (cores * core.flopsPerSecond) / 4,
+    memoryBytesPerSecond: Math.min(cores, maxCoresForMemory) * core.memoryBytesPerSecond,
+    kernelSeconds: 2e-6,
+    segmentSeconds: 100e-6,
+    stepSeconds: 500e-6,
+  };
+}
+
+/** The roofline model (Williams et al., 2009): each kernel is bound by either arithmetic or memory traffic. */
+export function secondsOfKernels(kernels: readonly KernelWork[], speeds: Speeds): number {
+  let seconds = 0;
+  for (const { flops, bytes, kind } of kernels) {
+    const flopsPerSecond = kind === 'attention' ? speeds.attentionFlopsPerSecond : speeds.matmulFlopsPerSecond;
+    seconds += Math.max(flops / flopsPerSecond, bytes / speeds.memoryBytesPerSecond);
+    if (kind !== 'fused') seconds += speeds.kernelSeconds;
+  }
+  return seconds;
+}

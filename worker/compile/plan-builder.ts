@@ -1,0 +1,183 @@
+import type { Computation } from '../engine/computation.ts';
+import { type CompileOptions, computationOf } from '../engine/engine.ts';
+import { withGradientAccumulation } from '../graph/accumulate.ts';
+import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
+import type { Graph } from '../graph/graph.ts';
+import { GraphError } from '../graph/graph-error.ts';
+import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
+import type { Plan } from '../memory/plan.ts';
+import type { OptimizerOptions } from '../program/define.ts';
+import type { Machine, MachineOptions } from './machine.ts';
+import { peakBytes } from './budget/peak.ts';
+import { maxParts, type SearchOptions } from './budget/search-space.ts';
+import type { Strategy } from './budget/strategy.ts';
+import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
+import { type OrderedEvaluation, orderEvaluation } from './plan-evaluation.ts';
+import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
+import type { PlanTarget } from './plan-target.ts';
+import { chunkLoss } from './rewrites/chunk-loss.ts';
+import { foldRepeats } from './rewrites/fold-repeats.ts';
+import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './rewrites/micro-batches.ts';
+import { type ModelledUpdate, updateOperations } from './update-operations.ts';
+
+export interface PlannerOptions extends SearchOptions, MachineOptions {
+  compilation?: CompileOptions;
+  /** Called for each strategy that is estimated. */
+  onEstimate?: () => void;
+}
+
+export type PlanRequest = PlannerOptions & CaptureRequest<unknown>;
+
+export interface Traces {
+  optimizer: OptimizerOptions;
+  training: CapturedTraining;
+  evaluation: EvaluationGraph | undefined;
+  /** Those of the training graph. See `layerSignatures`. */
+  signatures: readonly string[];
+  /** The graphs that are derived from these, by a description of how. Undefined if that way does not apply. */
+  derived: Map<string, Graph | undefined>;
+}
+
+export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
+
+/**
+ * Builds the plan of a strategy. Where a method takes `periods`, it builds that of a shallower model, which has only so
+ * many periods of the repeated layers. Methods return undefined if the strategy does not apply to the model.
+ */
+export class PlanBuilder {
+  readonly request: PlanRequest;
+  readonly target: PlanTarget;
+  readonly traces: Traces;
+  readonly machine: Machine;
+
+  constructor(request: PlanRequest, target: PlanTarget, traces: Traces, machine: Machine) {
+    this.request = request;
+    this.target = target;
+    this.traces = traces;
+    this.machine = machine;
+  }
+
+  /** Builds the whole plan, compiles it, and sizes it with the compiler's figures. */
+  async compile(strategy: Strategy) {
+    const step = await this.orderStep(strategy);
+    if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
+    const { compiler, bytesOf } = this.target;
+    const ordered = this.orderEvaluation(strategy, step);
+    const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
+
+    const { buckets, sharding, gathers } = step;
+    const { countGraph, isSingleMean } = this.traces.training;
+    const { device } = this.machine;
+    const { plan, globalNormBytes } = step.plan(bytesOf);
+    const evaluation = ordered?.plan(step.graph, bytesOf);
+    const counts = countGraph && planCounts(countGraph, buckets, isSingleMean);
+    return {
+      strategy,
+      graph: withWholeFeeds(step.graph, strategy.microBatches),
+      plan,
+      update: this.modelUpdate(step, plan),
+      evaluation,
+      buckets,
+      counts,
+      skipVote: this.request.maxSkippedSteps ? planSkipVote(allBuckets({ buckets, counts })) : undefined,
+      sharding,
+      gathers,
+      device,
+      globalNormBytes,
+      peakBytes: peakBytes({ plan, device, validation: evaluation && { evaluation } }),
+      notes,
+    };
+  }
+
+  async orderStep(strategy: Strategy, periods?: number): Promise<OrderedStep | undefined> {
+    const graph = await this.#stepGraph(strategy, periods);
+    if (graph === undefined) return undefined;
+    const { optimizer, training } = this.traces;
+    const { compiler } = this.target;
+    const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
+    const options = { ...this.request, ...strategy, forwardSegments: depth * strategy.forwardSegments };
+    return compiler
+      ? segmentedStep(graph, optimizer, options, compiler.settings)
+      : eagerStep(graph, optimizer, options);
+  }
+
+  /** Undefined if the program has no validation. */
+  orderEvaluation(strategy: Strategy, { gathers }: OrderedStep, periods?: number): OrderedEvaluation | undefined {
+    const { evaluation } = this.traces;
+    if (evaluation === undefined) return undefined;
+    const graph = this.#folded('evaluation', evaluation.graph, periods)!;
+    return orderEvaluation({ ...evaluation, graph }, this.target, evaluationChunks(strategy), gathers);
+  }
+
+  modelUpdate({ graph, buckets, secondsOf, sharding }: OrderedStep, plan: Plan): ModelledUpdate {
+    const { gradientAccumulationSteps = 1, clip = {} } = this.traces.optimizer;
+    const isDrained = Boolean(this.request.maxSkippedSteps);
+    const planned = { graph, plan, buckets, gradientAccumulationSteps, isDrained };
+    return {
+      sharding: sharding.kind,
+      buckets,
+      awaitsAll: 'globalNorm' in clip || sharding.kind !== 'None' || isDrained,
+      operations: updateOperations(planned, secondsOf, this.machine),
+    };
+  }
+
+  /** Whether both the step and validation can be built with so many periods. */
+  canFold(periods: number): boolean {
+    const { training, evaluation } = this.traces;
+    if (this.#folded('1 micro-batches', training.graph, periods) === undefined) return false;
+    return evaluation === undefined || this.#folded('evaluation', evaluation.graph, periods) !== undefined;
+  }
+
+  /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
+  async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
+    const traced = await this.#microBatchGraph(microBatches);
+    const name = `${microBatches} micro-batches`;
+    const folded = traced && this.#folded(name, traced, periods);
+    if (folded === undefined) return undefined;
+    // A sharded step accumulates its gradients in their shards.
+    const accumulates =
+      sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
+    return this.#derive(`${name}, ${periods} periods, ${lossChunks} chunks, accumulates ${accumulates}`, () => {
+      const averaged = microBatches === 1 ? folded : withMicroBatchAccumulation(folded, microBatches);
+      return chunkLoss(accumulates ? withGradientAccumulation(averaged) : averaged, lossChunks);
+    });
+  }
+
+  async #microBatchGraph(microBatches: number): Promise<Graph | undefined> {
+    const { training, derived } = this.traces;
+    if (microBatches === 1) return training.graph;
+    const key = `${microBatches} micro-batches`;
+    if (!derived.has(key)) {
+      const resized = withBatchSize(this.request, this.request.batchSize / microBatches);
+      const micro = await captureTraining(resized).catch(ignoreFixedBatchSize);
+      const scales = micro !== undefined && scalesWithBatch(training.graph, micro.graph, microBatches);
+      derived.set(key, scales ? { ...micro.graph, repeats: training.graph.repeats } : undefined);
+    }
+    return derived.get(key);
+  }
+
+  #folded(name: string, graph: Graph, periods: number | undefined): Graph | undefined {
+    if (periods === undefined) return graph;
+    return this.#derive(`${name}, ${periods} periods`, () => graph.repeats && foldRepeats(graph, periods));
+  }
+
+  #derive(key: string, derive: () => Graph | undefined): Graph | undefined {
+    const { derived } = this.traces;
+    if (!derived.has(key)) derived.set(key, derive());
+    return derived.get(key);
+  }
+}
+
+/** Validation has no micro-batches, so it needs more chunks for the same size. */
+export function evaluationChunks({ lossChunks, microBatches }: Strategy): number {
+  return Math.min(maxParts, lossChunks * microBatches);
+}
+
+export function computationsOf(step: Graph, evaluation: Graph | undefined): Computation[] {
+  return [...step.nodes, ...(evaluation?.nodes ?? [])].map(computationOf);
+}
+
+/** The model was traced once already, so a GraphError is due to the new batch size. */
+export function ignoreFixedBatchSize(error: unknown): undefined {
+  if (!(error instanceof GraphError)) throw error;
+}

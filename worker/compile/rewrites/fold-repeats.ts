@@ -1,0 +1,62 @@
+import { mapInputs } from '../../engine/kernel-call.ts';
+import { type Graph, inputsOf, type Node, type ValueId } from '../../graph/graph.ts';
+import { GraphEditor } from './graph-editor.ts';
+
+/**
+ * The graph of the same model with only the first `count` periods of its repeated layers. It serves estimates, and
+ * never runs.
+ * @returns undefined if the layers are not connected alike in each period
+ */
+export function foldRepeats(graph: Graph, count: number): Graph | undefined {
+  const repeats = graph.repeats!;
+  const { firstLayer, period } = repeats;
+  const gapStart = firstLayer + count * period;
+  const gapLayers = (repeats.count - count) * period;
+  const isRemoved = ({ layer }: { layer: number }) => layer >= gapStart && layer < gapStart + gapLayers;
+  const renumber = (layer: number) => (layer < gapStart ? layer : layer - gapLayers);
+  const nodesOf = Map.groupBy(graph.nodes, ({ layer }) => layer);
+  const variablesOf = Map.groupBy(graph.variables, ({ layer }) => layer);
+  const valuesOf = (layer: number) => [
+    ...(variablesOf.get(layer) ?? []).map(({ value }) => value),
+    ...(nodesOf.get(layer) ?? []).flatMap(({ outputs }) => outputs),
+  ];
+
+  // The layers after the gap read from the last period that is kept.
+  const standIns = new Map<ValueId, ValueId>();
+  // That period gets its gradients from where the model's last period got them.
+  const twins = new Map<Node, Node | undefined>();
+  for (let layer = gapStart - period; layer < gapStart; layer++) {
+    const kept = valuesOf(layer);
+    for (let copy = layer + period; copy <= layer + gapLayers; copy += period) {
+      const removed = valuesOf(copy);
+      if (removed.length !== kept.length) return undefined;
+      removed.forEach((id, at) => standIns.set(id, kept[at]!));
+    }
+    nodesOf.get(layer)?.forEach((node, at) => twins.set(node, nodesOf.get(layer + gapLayers)?.[at]));
+  }
+  const standIn = (id: ValueId) => standIns.get(id) ?? id;
+  const rewire = (node: Node) => {
+    const ofTwin = inputsOf(twins.get(node) ?? node);
+    const ids = inputsOf(node).map((id, at) => (standIns.has(id) ? standIn(ofTwin[at]!) : id));
+    return mapInputs(node, () => ids.shift()!);
+  };
+
+  const editor = new GraphEditor(graph);
+  const nodes = graph.nodes.filter((node) => !isRemoved(node));
+  const pending = new Set(nodes.flatMap(({ outputs }) => outputs));
+  for (const node of nodes) {
+    const rewired = { ...node, inputs: rewire(node), layer: renumber(node.layer) };
+    if (inputsOf(rewired).some((id) => pending.has(id))) return undefined;
+    for (const id of node.outputs) pending.delete(id);
+    editor.append(rewired);
+  }
+  const variables = graph.variables.filter((variable) => !isRemoved(variable));
+  if (variables.some(({ localGradient }) => standIns.has(localGradient))) return undefined;
+  return editor.finish({
+    variables: variables.map((variable, index) => ({ ...variable, index, layer: renumber(variable.layer) })),
+    ...(graph.loss !== undefined && { loss: standIn(graph.loss) }),
+    outputs: graph.outputs.map(standIn),
+    layerCount: graph.layerCount - gapLayers,
+    repeats: { ...repeats, count },
+  });
+}
