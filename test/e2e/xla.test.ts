@@ -37,7 +37,9 @@ describe("workers on XLA's CPU plugin @native", function () {
     const killed = rig.start({ ...job, parameters: { fault: { rank: 1, step: 12, kind: 'hang' } } });
     await killed[0]!.waitForOutput(/wrote .*step-10/);
     const cache = defaultCacheDirectory(xlaEnv);
-    const files = readdirSync(cache).map((name) => path.join(cache, name));
+    const entries = readdirSync(cache).map((name) => path.join(cache, name));
+    const files = entries.filter((file) => !readFileSync(file).includes('"strategy"'));
+    assert.equal(entries.length - files.length, 1, 'the choice of the planner');
     const loadedAll = [0, files.length];
     assert.deepEqual(killed.map(executablesOf), [[files.length, 0], loadedAll, loadedAll]);
     const metrics = (await killed[0]!.get('/metrics')).text;
@@ -57,6 +59,8 @@ describe("workers on XLA's CPU plugin @native", function () {
     const resumed = await complete(rig, { ...job, attempt: 2 });
     assert.match(outputs(resumed.workers), /from step 10 to 20/);
     assert.deepEqual(resumed.workers.map(executablesOf), [loadedAll, loadedAll, loadedAll]);
+    const searches = ({ output }: WorkerProcess) => !output.includes('without searching');
+    assert.deepEqual([...killed, ...resumed.workers].map(searches), [true, false, false, false, false, false]);
 
     const entry = readFileSync(files[0]!);
     writeFileSync(files[0]!, entry.with(1000, entry[1000]! ^ 1));

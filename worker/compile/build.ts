@@ -150,7 +150,7 @@ export async function planTraining(
   const { graph: captured, described, objective } = training;
   request.onTraced?.(described.model);
   const chosen = await choosePlan(planner, request.choices);
-  const { globalNormBytes, evaluation, notes, note, estimate, rival, peakBytes: _, ...planned } = chosen;
+  const { globalNormBytes, evaluation, notes, note, estimate, rival, isStored, peakBytes: _, ...planned } = chosen;
   const { machine, estimator } = planner;
   const hasRival = estimate !== undefined && rival !== undefined && (request.rank ?? 0) === 0;
   const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
@@ -172,6 +172,7 @@ export async function planTraining(
     notes: [
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
+      ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers: stateInitializers(training, optimizer),
     model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },

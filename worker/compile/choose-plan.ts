@@ -12,7 +12,7 @@ import { type CompiledPlan, computationsOf } from './plan-builder.ts';
 import type { Planner } from './planner.ts';
 
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
-export interface Choice {
+interface Choice {
   strategy: Strategy;
   /** Tells the user what the memory budget costs, if anything. */
   note?: string | undefined;
@@ -22,12 +22,14 @@ export interface Choice {
   estimate?: Candidate | undefined;
 }
 
+type ChosenPlan = CompiledPlan & Choice & { isStored?: true };
+
 /**
  * Compiles the best plan that fits the machine.
  * @param store has the choice of rank 0 or of an earlier attempt, which spares the search. It receives a new one.
  * @throws ConfigurationError if no plan fits, with the smallest budget and what would help
  */
-export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<CompiledPlan & Choice> {
+export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<ChosenPlan> {
   const { search, builder, machine, target } = planner;
   const { onlyStrategy } = search;
   if (onlyStrategy !== undefined) return await builder.compile(onlyStrategy);
@@ -38,13 +40,13 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     for (const computation of computationsOf(plan.graph, plan.evaluation?.graph)) compiled.add(computation);
     return plan;
   };
-  let plan: (CompiledPlan & Choice) | undefined;
+  let plan: ChosenPlan | undefined;
   try {
     const key = keyOf(planner);
     const stored = await store?.get(key);
     if (stored !== undefined) {
       const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      plan = { ...choice, ...(await compile(choice.strategy)) };
+      plan = { ...choice, ...(await compile(choice.strategy)), isStored: true };
       // Another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) return plan;
       plan = undefined;

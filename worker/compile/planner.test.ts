@@ -173,7 +173,7 @@ describe('Planner', function () {
     const attempt = async (options: Partial<BuildRequest>) => {
       let estimates = 0;
       const { plan: planned, notes } = await plan({ ...options, choices, onEstimate: () => (estimates += 1) });
-      return { planned, notes, searches: estimates > 0 };
+      return { planned, notes: notes.filter((note) => !note.endsWith('without searching')), searches: estimates > 0 };
     };
     const budgetBytes = await smallestBytes({ sharding: 'Optimizer' });
     const first = await attempt({ budgetBytes });
