@@ -13,6 +13,7 @@ export { type TokenDatasetOptions, tokenDataset } from './data/text/token-datase
 export { loadTokenizer } from './data/text/tokenizer.ts';
 export { type Architecture, defineArchitecture } from './hugging-face/architectures/architecture.ts';
 export { decoder, decoderConfig, gatedMlp, selfAttention } from './hugging-face/architectures/decoder.ts';
+export { loadBalancingConfig, mixtureOfExperts } from './hugging-face/architectures/experts.ts';
 export type { Modules } from './hugging-face/architectures/modules.ts';
 export { type BuildOptions, fromConfig } from './hugging-face/build-model.ts';
 export { fromPretrained, type PretrainedOptions } from './hugging-face/from-pretrained.ts';

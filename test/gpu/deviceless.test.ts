@@ -40,6 +40,12 @@ const models: Readonly<Record<string, Model>> = {
   qwen3_5_text: decoder({ full_attention_interval: 2 }),
   // Its head size is 256, which cuDNN takes on an H200, but not on an A100.
   gemma3_text: decoder({ sliding_window: 512, sliding_window_pattern: 2 }),
+  granitemoe: decoder({ hidden_size: 1024, intermediate_size: 512, num_local_experts: 32, num_experts_per_tok: 8 }),
+  qwen3_moe: decoder({ head_dim: 128 }),
+  qwen3_5_moe_text: decoder({ full_attention_interval: 2 }),
+  glm4_moe: decoder({ head_dim: 128 }),
+  // Its full attention has a head size of 512, which cuDNN does not take.
+  gemma4_text: decoder({ enable_moe_block: true, num_experts: 128, top_k_experts: 8, moe_intermediate_size: 704 }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
   bert: {
     config: { num_hidden_layers: 2 },

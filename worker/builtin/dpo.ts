@@ -88,7 +88,7 @@ function withWeights(
       const { x, y } = await getItem(index);
       const rejectedStart = chosenLengths[index]!;
       const weights = Float32Array.from(y, (id, at) => (id === ignoreIndex ? 0 : at < rejectedStart ? beta : -beta));
-      return { x, y: { labels: y.map((id) => Math.max(id, 0)), weights } };
+      return { x, y: { labels: y, weights } };
     },
   };
 }

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import { probability } from '../hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../hugging-face/architectures/lora-targets.ts';
+import type { BuildOptions } from '../hugging-face/build-model.ts';
 import { modelError } from '../hugging-face/config.ts';
 import { fromPretrained, type PretrainedOptions } from '../hugging-face/from-pretrained.ts';
 import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
@@ -44,10 +45,16 @@ export async function openModel(parameters: Parameters & TokenizerParameters, ty
   throw modelError(model, `the program needs a model of type ${types.join(', ')}, not ${type}`);
 }
 
-export const buildOptions = ({ lora, quantization, attentionDropout }: Parameters) => ({
+export const buildOptions = ({
   lora,
   quantization,
   attentionDropout,
+  routerAuxLossCoef,
+}: Parameters & Pick<BuildOptions, 'routerAuxLossCoef'>) => ({
+  lora,
+  quantization,
+  attentionDropout,
+  routerAuxLossCoef,
 });
 
 export const maxSkippedSamples = (parameters: Parameters) => parameters.maxSkippedSamples;

@@ -16,6 +16,7 @@ import { locationOf, mixture, numberRows, type Source, sourceParameters } from '
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
   sequenceLength: z.int().min(2).optional(),
+  routerAuxLossCoef: z.number().min(0).optional(),
   addedTokens: z.array(z.string().min(1)).max(4096).optional(),
 });
 type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData'> & {

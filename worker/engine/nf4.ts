@@ -3,7 +3,8 @@ import { elementsOf } from './tensor.ts';
 
 /*
  * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"), with the values of bitsandbytes without double quantization.
- * A matrix is quantized in PyTorch's order, `[outputs, inputs]`, in blocks that each have their own scale.
+ * A matrix is quantized in PyTorch's order, `[outputs, inputs]`, in blocks that each have their own scale. A stack
+ * of experts, `[experts, outputs, inputs]`, has that order already.
  *
  * The result is a vector of 32-bit words, so that it passes through checkpoints and transfers like any float32 tensor:
  * first the absolute maximum of each block, then the codes, eight to a word from its lowest bits. A word of codes may
@@ -20,6 +21,8 @@ export const nf4Levels = Float32Array.from([
   0.44070982933044434, 0.5626170039176941, 0.7229568362236023, 1,
 ]);
 const midpoints = nf4Levels.slice(1).map((level, at) => (level + nf4Levels[at]!) / 2);
+
+export const isStack = (shape: readonly number[]) => shape.length === 3;
 
 export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shape) / nf4BlockSize);
 
@@ -76,13 +79,19 @@ export function quantizeNf4(values: Float32Array): Float32Array {
   return new Float32Array(packed.buffer);
 }
 
-/** Returns the matrix in the order of TensorFlow.js, `[inputs, outputs]`. */
-export function dequantizeNf4(packed: Float32Array, [inputs = 1, outputs = 1]: readonly number[]): Float32Array {
-  const codes = new Uint32Array(packed.buffer, packed.byteOffset + 4 * nf4Blocks([inputs, outputs]));
-  const values = new Float32Array(inputs * outputs);
+/** Returns the values in the order of `shape`, which for a matrix is that of TensorFlow.js, `[inputs, outputs]`. */
+export function dequantizeNf4(packed: Float32Array, shape: readonly number[]): Float32Array {
+  const values = dequantizeBlocks(packed, elementsOf(shape));
+  return isStack(shape) ? values : transposeMatrix(values, shape[1]!);
+}
+
+/** The inverse of {@link quantizeNf4}. */
+export function dequantizeBlocks(packed: Float32Array, elements: number): Float32Array {
+  const codes = new Uint32Array(packed.buffer, packed.byteOffset + 4 * nf4Blocks([elements]));
+  const values = new Float32Array(elements);
   for (let at = 0; at < values.length; at++)
     values[at] = nf4Levels[(codes[at >>> 3]! >>> (4 * (at & 7))) & 15]! * packed[Math.floor(at / nf4BlockSize)]!;
-  return transposeMatrix(values, outputs);
+  return values;
 }
 
 /** With a `window`, reverses all axes of `[rows, inputs, window]`. */

@@ -5,13 +5,14 @@ import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
-import { openStateDict, stateDictEntries } from '../hugging-face/load-weights.ts';
-import { isTextWeight, multimodalModels, textConfig } from '../hugging-face/multimodal.ts';
+import { openStateDict } from '../hugging-face/load-weights.ts';
+import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
+import { isOfExperts, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
 import { loadTensor, type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
-import { withLowRankUpdate, withRows } from '../model-files/weight-edits.ts';
+import { partOf, transposed, withLowRankUpdate, withLowRankUpdates, withRows } from '../model-files/weight-edits.ts';
 import {
   copiedFiles,
   exportsAdapter,
@@ -45,7 +46,8 @@ export function isReplaced(name: string): boolean {
 
 /** Whether `folder` holds the base model of `model`, and `model` is a LoRA adapter or lacks weights that it has. */
 export function holdsBaseModel(folder: string, { layers: { pretrained } }: TrainedModel): boolean {
-  const isPartial = pretrained?.adapterConfig !== undefined || multimodalModels.has(pretrained?.config['model_type']);
+  const isPartial =
+    pretrained !== undefined && (pretrained.adapterConfig !== undefined || mayPassOnWeights(pretrained));
   const base = isPartial ? pretrained?.source?.name : undefined;
   if (base === undefined || !isAbsolute(base)) return false;
   try {
@@ -132,8 +134,8 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
   /** Some models keep a few weights in float32, such as Qwen3.5's `A_log`. Unless trained, they keep their bits. */
-  const unchanged = async (entry: ModelTensor, stored = entry): Promise<ExportedTensor> =>
-    dtype === baseDtype && !(await fitsDtype(stored, dtype)) ? { ...entry, dtype: 'float32' } : entry;
+  const unchanged = async (stored: ModelTensor): Promise<Pick<ExportedTensor, 'dtype'>> =>
+    dtype === baseDtype && !(await fitsDtype(stored, dtype)) ? { dtype: 'float32' } : {};
 
   // Frozen weights may have been trained by an earlier stage.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
@@ -141,14 +143,16 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
-    for (const entry of toStateDict(mapping, stored)) {
+    const ofExperts = adapters.get(mapping.name);
+    const rounding = isTrained || isOfEarlierJob || ofExperts ? { isTrained: true } : await unchanged(stored);
+    for (const entry of toStateDict(mapping, ofExperts ? merged(stored, mapping, ofExperts, model) : stored)) {
       const adapter = adapters.get(entry.name);
-      if (adapter !== undefined) stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
-      else if (isTrained || isOfEarlierJob) stateDict.push({ ...entry, isTrained: true });
-      else stateDict.push(await unchanged(entry, stored));
+      if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
+      else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
     }
   }
-  for (const entry of await otherWeights(pretrained, options)) stateDict.push(await unchanged(entry));
+  for (const entry of await otherWeights(pretrained, options))
+    stateDict.push({ ...entry, ...(await unchanged(entry)) });
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
   const lineage = { base: hubBaseOf(pretrained), dtype: baseDtype === dtype ? undefined : baseDtype };
@@ -168,27 +172,29 @@ async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
   return true;
 }
 
-/** An entry of the state dict with its adapter: two low-rank matrices, or the rows of trainable tokens. */
+/** An entry of the state dict or a stack of experts, with its adapter: two low-rank matrices, or the rows of trainable tokens. */
 function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMapping[], model: TrainedModel) {
   const [a, b] = adapter as [WeightMapping, WeightMapping];
   const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
   if (a.tokenIds !== undefined) return withRows(entry, a.tokenIds, stored(a));
   const { lora_alpha: alpha, r: rank } = model.layers.pretrained!.adapterConfig!;
   const scale = Number(alpha) / Number(rank);
+  if (isOfExperts(mapping)) return withLowRankUpdates(entry, stored(b), stored(a), scale);
   if (mapping.layout !== 'transposed') return withLowRankUpdate(entry, stored(a), stored(b), scale);
   return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
 }
 
-/** The weights of a multimodal model besides its text model. They stay in the source, and are in no checkpoint. */
-async function otherWeights({ source, config }: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
-  if (source === undefined || !multimodalModels.has(config['model_type'])) return [];
+/** The weights that training does not use, such as those for images. They stay in the source, and are in no checkpoint. */
+async function otherWeights(pretrained: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
+  const { source, config } = pretrained;
+  if (source === undefined || !mayPassOnWeights(pretrained)) return [];
   // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
   const origin = lineageOf(config).base ?? source;
   try {
     const stateDict = await openStateDict(source, onDownload).catch(() => openStateDict(origin, onDownload));
-    return stateDict.filter(({ name }) => !isTextWeight(name));
+    return stateDict.filter(({ name }) => isPassedOn(pretrained, name));
   } catch (cause) {
-    const problem = `the export copies the vision weights of ${origin.name}, but ${(cause as Error).message}`;
+    const problem = `the export copies the unused weights of ${origin.name}, but ${(cause as Error).message}`;
     throw new StorageError('failed', `${problem}; export where that model is available`, cause);
   }
 }
@@ -201,13 +207,17 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
-/** Holds one weight in memory at a time. */
+/** Holds at most one weight in memory at a time, and streams experts. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
   const entries = stateDictEntries(mapping, tensor.shape);
   const isTransposed = mapping.layout === 'transposed';
+  const [experts = 1, ...matrix] = tensor.shape;
   let end = 0;
-  const converted = entries.map((entry): ModelTensor => {
+  const converted = entries.map((entry, at): ModelTensor => {
+    if (mapping.layout === 'interleaved')
+      return { ...transposed({ ...tensor, shape: [experts, elementsOf(matrix)] }), ...entry };
     if (!isTransposed && entries.length === 1) return { ...tensor, ...entry };
+    if (isOfExperts(mapping)) return { ...partOf(tensor, at * elementsOf(entry.shape), entry.shape), ...entry };
     const firstOutput = end;
     end += entry.shape[0] as number;
     async function* chunks() {

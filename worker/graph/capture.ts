@@ -28,6 +28,7 @@ import { withOutputMasks } from './loss/masks.ts';
 import { normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
+import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputsOf, weightOrigins } from './model.ts';
 import { prune } from './prune.ts';
@@ -69,10 +70,13 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
     const run = forward(session, () => {
-      const { predictions, masks, objective } = predict(session, request, feeds, true);
+      const { predictions, masks, objective, routings } = predict(session, request, feeds, true);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
-      const terms = lossTerms(objective, fed, { scores, masks }, fusedLoss);
+      const terms = [
+        ...lossTerms(objective, fed, { scores, masks }, fusedLoss),
+        ...loadBalancingTerms(routings, { objective, fed, batchSize: request.batchSize }),
+      ];
       const normalized = normalizeLoss(recording, terms, feeds.list);
       rejectUntrackedWeights(recording);
       const loss = regularized(model, normalized.loss);
@@ -121,7 +125,7 @@ export async function captureEvaluation<P>(
     const { recording, model } = session;
     const feeds = inputFeeds(session, request);
     const { result } = forward(session, () => {
-      const { predictions, masks, objective } = predict(session, request, feeds, false);
+      const { predictions, masks, objective, routings } = predict(session, request, feeds, false);
       const scores = scoresOf(recording, predictions, objective);
       const fed = feedTargets(session, objective, feeds);
       const outputs = outputsOf(model, predictions).map(({ name }, output) => ({
@@ -141,6 +145,7 @@ export async function captureEvaluation<P>(
       return packStatistics([
         loss,
         ...computeMetrics(request.program.validation?.metrics, { outputs, objective, fed }),
+        ...expertImbalance(routings, { objective, fed, batchSize: request.batchSize }),
       ]);
     });
     const variables = request.variables.flatMap((variable) => {
@@ -259,14 +264,15 @@ function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, lis
   const { model, attention, recording } = session;
   const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
   const apply = () => model.apply(inputs.length === 1 ? (inputs[0] as Tensor) : inputs, { training });
-  const outputs = withOutputMasks(withFusedAttention(attention, apply) as Tensor | Tensor[]);
+  const { result, routings } = recordRouting(recording, model, () => withFusedAttention(attention, apply));
+  const outputs = withOutputMasks(result as Tensor | Tensor[]);
   recording.isLoss = true;
   const objective = objectiveOf(
     request.program.loss,
     outputsOf(model, outputs.predictions),
     exampleFor(request, model),
   );
-  return { ...outputs, objective };
+  return { ...outputs, objective, routings };
 }
 
 /** The weights that have a gradient, or that the forward pass has assigned, such as moving averages. */

@@ -1,4 +1,5 @@
 import type { Layer } from '../communication/schedule/predict-step.ts';
+import { groupedMatMulOf } from '../engine/grouped-blocks.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import { bytesOf, elementsOf } from '../engine/tensor.ts';
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
@@ -41,7 +42,7 @@ export function nodeCost(graph: Graph, node: Node): number {
   return Math.max(macCount(graph, node) / macsPerByte, bytes);
 }
 
-/** Multiply-accumulate count of a convolution, a matmul, attention or their gradients. 0 for other nodes. */
+/** Multiply-accumulate count of a convolution, a matmul, attention or their gradients, without padding. Else 0. */
 export function macCount(graph: { values: readonly { shape: readonly number[] }[] }, node: KernelCall): number {
   const shapeOf = (id: unknown) => graph.values[id as ValueId]?.shape ?? [];
   const { inputs, attrs, kernel } = node;
@@ -50,6 +51,8 @@ export function macCount(graph: { values: readonly { shape: readonly number[] }[
     const a = shapeOf(inputs['a']);
     return elementsOf(output) * (a.at(attrs['transposeA'] === true ? -2 : -1) ?? 1);
   }
+  const grouped = groupedMatMulOf(node, shapeOf);
+  if (grouped) return grouped.rows * elementsOf(grouped.features);
   if (kernel.startsWith('Attention')) {
     // The gradient has two matmuls for each forward one, and recomputes the scores.
     const matmuls = kernel === 'Attention' ? 2 : 5;

@@ -2,9 +2,9 @@ import { type KernelCall, unaryKernels } from '../engine/kernel-call.ts';
 
 type Call = Pick<KernelCall, 'kernel'>;
 
-/** Matmuls, convolutions, attention and their gradients, which run on tensor cores. */
+/** Matmuls, grouped matmuls, convolutions, attention and their gradients, which run on tensor cores. */
 export function isContraction({ kernel }: Call): boolean {
-  return /MatMul|Conv[23][dD]|^Attention/.test(kernel);
+  return /MatMul|Conv[23][dD]|^Attention|^GroupedLinear/.test(kernel);
 }
 
 const fusible = new Set([

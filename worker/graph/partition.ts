@@ -124,7 +124,9 @@ interface Cut {
 /** The output head stays with the loss, so that the logits never leave the middle segment. */
 function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const activations = dependentsOf(forward, graph.feeds);
-  const lastReader = new Map(forward.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
+  // What only the loss reads, such as the routing of each layer, waits for it like a saved activation.
+  const ofModel = forward.filter(({ isLoss }) => !isLoss);
+  const lastReader = new Map(ofModel.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
   const live = new Set<ValueId>();
   const cuts: Cut[] = [];
   let cost = 0;

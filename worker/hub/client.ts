@@ -54,10 +54,15 @@ export class HubClient {
   }
 
   /** Resumes after network errors. */
-  async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
+  async *download(
+    commit: string,
+    name: string,
+    onBytes: (bytes: number) => void,
+    maxBytes = Infinity,
+  ): AsyncGenerator<Uint8Array> {
     const url = new URL(`${this.#url}/${this.#model}/resolve/${commit}/${encodeURIComponent(name)}`);
     try {
-      for await (const chunk of new HttpFile(url, { headers: this.#headers, warn() {} }).stream()) {
+      for await (const chunk of new HttpFile(url, { headers: this.#headers, warn() {} }).stream(0, maxBytes)) {
         yield chunk;
         onBytes(chunk.length);
       }

@@ -26,6 +26,8 @@ export interface Repository {
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
+  /** Set if `fetch` may download. Reads at most the first `bytes` of a file instead. */
+  readStart?: (name: string, bytes: number) => Promise<Buffer>;
 }
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
@@ -124,7 +126,9 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   };
   const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
   const names = files.map(({ name }) => name);
-  return { source: { name: model, commit }, names, weightsBytes, fetch };
+  const readStart = async (name: string, bytes: number) =>
+    Buffer.concat(await Array.fromAsync(client.download(commit, name, () => {}, bytes)));
+  return { source: { name: model, commit }, names, weightsBytes, fetch, readStart };
 }
 
 function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {

@@ -16,6 +16,7 @@ const supported = z.object({
   lora_dropout: z.number().min(0).lt(1).default(0),
   use_rslora: z.boolean().default(false),
   target_modules: z.union([names, z.string().max(4096)]).nullish(),
+  target_parameters: names.nullish(),
   modules_to_save: names.nullish(),
   trainable_token_indices: z.union([tokenIds, z.record(z.string(), tokenIds)]).nullish(),
   bias: z.literal('none').optional(),
@@ -58,7 +59,8 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
       // Rank-stabilized LoRA (Kalajdzievski, 2023) scales by alpha / √rank.
       alpha: data.use_rslora ? alpha * Math.sqrt(rank) : alpha,
       dropout: data.lora_dropout,
-      targetModules: data.target_modules ?? undefined,
+      targetModules: data.target_modules ?? (data.target_parameters?.length ? [] : undefined),
+      targetParameters: data.target_parameters ?? [],
       modulesToSave: data.modules_to_save ?? [],
     },
     tokenIds: ids,

@@ -1,6 +1,13 @@
 import { listNames } from '../model-files/initial-weights.ts';
 import type { StreamedTensor } from '../model-files/source-tensor.ts';
-import { roundedToNf4, transposed, withLowRankUpdate, withMeanRows, withRows } from '../model-files/weight-edits.ts';
+import {
+  roundedToNf4,
+  transposed,
+  withLowRankUpdate,
+  withLowRankUpdates,
+  withMeanRows,
+  withRows,
+} from '../model-files/weight-edits.ts';
 import type { AdapterSource, WeightMapping } from '../program/pretrained.ts';
 import { modelError } from './config.ts';
 
@@ -38,8 +45,29 @@ export class AdapterWeights {
   }
 
   /** The stored values of a matrix of the adapter that is continued. */
-  matrix({ adapts, keys }: WeightMapping): StreamedTensor | undefined {
-    return this.#take(adapts!, parseKey(keys[0]!).part);
+  matrix({ adapts, keys, layout }: WeightMapping): StreamedTensor | undefined {
+    const { parameter, part } = parseKey(keys[0]!);
+    // The adapters of experts are named after their module, and not after their parameter.
+    return this.#take(layout === 'transposed' ? adapts! : parameter, part);
+  }
+
+  /** A stack of experts, `[experts, outputs, inputs]`, with its low-rank updates if the mapping is merged. */
+  applyToExperts({ isMerged, wasQuantized, adapterKeys = [] }: WeightMapping, stored: StreamedTensor): StreamedTensor {
+    if (!isMerged) return stored;
+    const stack = wasQuantized ? roundedToNf4(stored) : stored;
+    const [a, b] = adapterKeys.map(parseKey).map(({ parameter, part }) => this.#take(parameter, part));
+    if (adapterKeys.length === 0) return stack;
+    if (a === undefined || b === undefined)
+      throw modelError(
+        this.#source.name,
+        `the adapter does not match its config: it lacks ${adapterKeys.join(' or ')}`,
+      );
+    const { rank, alpha } = this.#source;
+    const [experts, outputs, inputs] = stack.shape as [number, number, number];
+    this.#requireShape(a, [experts * rank, inputs]);
+    this.#requireShape(b, [outputs, rank * experts]);
+    const lefts = { ...transposed({ ...b, shape: [outputs * rank, experts] }), shape: [experts, outputs, rank] };
+    return withLowRankUpdates(stack, lefts, { ...a, shape: [experts, rank, inputs] }, alpha / rank);
   }
 
   /**

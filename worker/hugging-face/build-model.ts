@@ -7,6 +7,7 @@ import { type InitialAdapter, type LoraConfig, LoraTargets, loraConfig } from '.
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { textBackbone } from './multimodal.ts';
+import { inLayoutOf, isOfExperts } from './state-dict.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
@@ -35,6 +36,11 @@ export interface BuildOptions {
   quantization?: 'nf4' | undefined;
   /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
   attentionDropout?: number;
+  /**
+   * The factor of the load-balancing loss of a mixture of experts. Default: 0, or `router_aux_loss_coef` if config.json
+   * has `output_router_logits`.
+   */
+  routerAuxLossCoef?: number | undefined;
 }
 
 const buildOptions = z.strictObject({
@@ -45,6 +51,7 @@ const buildOptions = z.strictObject({
   lora: loraConfig.optional(),
   quantization: z.literal('nf4').optional(),
   attentionDropout: probability.optional(),
+  routerAuxLossCoef: z.number().min(0).optional(),
 });
 
 export interface ModelBuilder {
@@ -70,13 +77,15 @@ export interface Origin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' |
   adapter?: InitialAdapter | undefined;
   /** The added tokens, and those that the adapter has trained. */
   trainableTokens?: readonly number[];
+  /** Whether the weights have a key, if that is known. An export then has the same layout of experts. */
+  hasKey?: ((key: string) => boolean) | undefined;
 }
 
 /** Builds the layers without reading weights, which rank 0 later loads into its state buffer. */
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { adapter, trainableTokens = [], ...origin }: Origin,
+  { adapter, trainableTokens = [], hasKey, ...origin }: Origin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
@@ -87,7 +96,7 @@ export function buildModel(
   const lora = options.lora && new LoraTargets(continued ?? options.lora, architecture.loraTargets);
   const mergedLora =
     lora === undefined && adapter !== undefined ? new LoraTargets(adapter, architecture.loraTargets) : undefined;
-  const { attentionDropout, maxDocuments, sequenceLength: length } = options;
+  const { attentionDropout, routerAuxLossCoef, maxDocuments, sequenceLength: length } = options;
   const sequenceLength = (maxLength: number) => {
     if (length !== undefined && length <= maxLength) return length;
     throw modelError(name, `sequenceLength must be from 1 to ${maxLength}, not ${length}`);
@@ -102,6 +111,7 @@ export function buildModel(
     mergedLora,
     trainableTokens,
     attentionDropout,
+    routerAuxLossCoef,
     positions,
     maxDocuments,
   });
@@ -110,6 +120,8 @@ export function buildModel(
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems =
     (adapter === undefined ? lora?.problems() : (lora ?? mergedLora)!.contradictions(options.lora ?? {})) ?? [];
+  if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
+    problems.push('the model has no experts; remove routerAuxLossCoef');
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
@@ -118,12 +130,13 @@ export function buildModel(
   const isQloraAdapter = adapter !== undefined && lineageOf(config.json).quantization !== undefined;
   const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
   const matrices = quantizableShapes(nn.weights, model);
-  const weights = nn.weights.map((each): WeightMapping => {
+  const mappings = nn.weights.map((each): WeightMapping => {
     if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
       ...each,
       keys: each.keys.map(savedKey),
+      ...(each.otherKeys && { otherKeys: [each.keys, ...each.otherKeys] }),
       ...(each.role === 'saved' && { adapterKeys: each.keys }),
       ...(each.tiedTo !== undefined && { tiedTo: savedKey(each.tiedTo) }),
       ...(isNew && { role: 'newHead' }),
@@ -131,18 +144,21 @@ export function buildModel(
       ...(mergedLora && { isMerged: true, wasQuantized: isQloraAdapter && matrices.has(each.name) }),
     };
   });
-  const described = { ...origin, weights, config: exportedConfig(config.json, className, labels) };
+  const weights = hasKey ? mappings.map((mapping) => inLayoutOf(mapping, hasKey)) : mappings;
+  const unusedModules = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
+  const described = { ...origin, weights, unusedModules, config: exportedConfig(config.json, className, labels) };
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
 }
 
-/** The shapes of the weights that bitsandbytes quantizes in transformers, by name. */
+/** The shapes of the weights that bitsandbytes quantizes in transformers, and of the experts, by name. */
 function quantizableShapes(mappings: readonly WeightMapping[], model: LayersModel): Map<string, number[]> {
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
-  const quantizable = mappings.filter(({ name, role }) => {
+  const quantizable = mappings.filter((mapping) => {
+    const { name, role } = mapping;
     const isLinear = name.endsWith('kernel') && shapes.get(name)?.length === 2;
-    return isLinear && role === 'backbone' && !name.startsWith('lm_head/');
+    return (isLinear || isOfExperts(mapping)) && role === 'backbone' && !name.startsWith('lm_head/');
   });
   return new Map(quantizable.map(({ name }) => [name, shapes.get(name)!]));
 }
@@ -206,6 +222,7 @@ function adapterConfig(
     lora_alpha: options.alpha,
     lora_dropout: options.dropout,
     target_modules: lora.modulesThatAre('adapted'),
+    ...(lora.adaptedParameters.length > 0 && { target_parameters: lora.adaptedParameters }),
     modules_to_save: saved.size > 0 ? [...saved] : null,
     ...(tokenRows.length > 0 && {
       trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [moduleOf(each), each.tokenIds])),

@@ -7,9 +7,13 @@ import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
 
 import './architectures/bert.ts';
 import './architectures/gemma.ts';
+import './architectures/gemma4.ts';
+import './architectures/glm-moe.ts';
 import './architectures/gpt2.ts';
+import './architectures/granite-moe.ts';
 import './architectures/llama.ts';
 import './architectures/qwen.ts';
+import './architectures/qwen-moe.ts';
 import './architectures/resnet.ts';
 import './architectures/vit.ts';
 
@@ -76,9 +80,6 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 function unsupportedType(json: Json, type: unknown): string {
   const problem = `model_type ${JSON.stringify(type)} is not supported`;
   const supported = [...architectures.keys(), ...multimodalModels.keys()].map(String).sort().join(', ');
-  const settings = Object.entries({ ...json, ...(json['text_config'] as Json | undefined) });
-  if (settings.some(([key, value]) => /^(num|n|moe)_(\w+_)?experts$/.test(key) && Number(value) > 1))
-    return `${problem}, because mixtures of experts are out of scope; use a dense model of type ${supported}`;
   if ('vision_config' in json && type === json['model_type']) return `${problem}; use a model of type ${supported}`;
   const own = 'write it with defineArchitecture, and name that file in training.program.architecture';
   return `${problem}; use a model of type ${supported}, or ${own}`;

@@ -12,7 +12,7 @@ import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
-import { weightsFileOf, weightsFiles } from './load-weights.ts';
+import { peekKeys, weightsFileOf, weightsFiles } from './load-weights.ts';
 import { openModelFiles } from './model-source.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
 import {
@@ -62,8 +62,8 @@ export function allowMissingWeights(): void {
 }
 
 /**
- * Opens a Llama, Qwen, Mistral, Gemma, Phi, GPT-2, BERT, ViT or ResNet model, or one of {@link defineArchitecture},
- * like `from_pretrained` of transformers for PyTorch. This reads only its config and tokenizer. The result of `build`
+ * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
+ * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config and tokenizer. The result of `build`
  * gets the weights when training starts. Of a multimodal model, it is the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
@@ -127,6 +127,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     ...((adapter !== undefined || added !== undefined) && { growsEmbeddings: true }),
     adapter: adapter?.lora,
     trainableTokens,
+    hasKey: hasExperts(config.settings) ? await peekKeys(base) : undefined,
   };
   let files: Record<string, string> | undefined;
   return {
@@ -145,6 +146,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     },
   };
 }
+
+const hasExperts = (settings: Json) => Object.keys(settings).some((key) => key.endsWith('_experts'));
 
 /** The small files of a whole model, or of an adapter together with its base model. */
 interface ModelFiles {

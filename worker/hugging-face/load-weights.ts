@@ -1,5 +1,4 @@
 import { isDeepStrictEqual } from 'node:util';
-import { type ElementRange, overlap } from '../checkpoint/shards.ts';
 import { allTensors, type StateLayout, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
@@ -8,13 +7,15 @@ import { readConfined } from '../io/local-files.ts';
 import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
-import { selectRows, withMeanRows } from '../model-files/weight-edits.ts';
+import { concatenated, selectRows, withMeanRows } from '../model-files/weight-edits.ts';
 import type { ModelLocation, PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
+import { defaultStorage } from '../storage/open-storage.ts';
 import { AdapterWeights } from './adapter-weights.ts';
 import { architectures } from './architectures/architecture.ts';
 import { isCausal, modelError, parseJson, quantizedError } from './config.ts';
 import { openModelFiles } from './model-source.ts';
-import { isTextWeight, multimodalModels, textBackbone, textConfig } from './multimodal.ts';
+import { multimodalModels, textBackbone, textConfig } from './multimodal.ts';
+import { inLayoutOf, isOfExperts, isPassedOn, stateDictEntries } from './state-dict.ts';
 
 /** Constants that older versions of transformers saved with the weights. */
 const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
@@ -84,6 +85,27 @@ export async function fetchWeights(
   return await repository.fetch(shards, onProgress);
 }
 
+/**
+ * Tells which keys the weights have, from their index or the header of their only file. It downloads no weights.
+ * @returns undefined if neither is within reach
+ */
+export async function peekKeys(repository: Repository): Promise<((key: string) => boolean) | undefined> {
+  const file = weightsFiles.model.find((name) => repository.names.includes(name));
+  if (file === undefined) return undefined;
+  const readStart = async (bytes: number) => {
+    if (repository.readStart !== undefined) return await repository.readStart(file, bytes);
+    const [path] = (await repository.fetch([file])) as [string];
+    const content = Buffer.alloc(Math.min(bytes, (await defaultStorage.stat(path))?.bytes ?? 0));
+    if (content.length > 0) await defaultStorage.read(path, 0, content);
+    return content;
+  };
+  const size = await readStart(8);
+  if (size.length < 8) return undefined;
+  const maxBytes = maxBytesOf('model.safetensors.index.json');
+  const listing = await readStart(file.endsWith('.json') ? maxBytes : Math.min(maxBytes, 8 + size.readUInt32LE(0)));
+  return (key) => listing.includes(`"${key}"`);
+}
+
 /** Opens the weights without reading values. */
 export async function openStateDict(
   source: ModelLocation,
@@ -111,15 +133,6 @@ export async function unusedAdapter({ name, commit, adapter }: PretrainedSource)
   return adapter?.name === name ? [] : weightsFiles.adapter.filter((file) => names.includes(file));
 }
 
-/** The entries of the state dict that make up a weight, with their PyTorch shapes. */
-export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: readonly number[]) {
-  return keys.map((name, at) => {
-    const part = shape.with(shape.length - 1, units?.[at] ?? (shape.at(-1) as number));
-    if (layout === 'transposed') return { name, shape: [...part.slice(-2).reverse(), ...part.slice(0, -2)] };
-    return { name, shape: layout === 'batched' ? [1, ...part] : part };
-  });
-}
-
 /**
  * Throws ProgramError if a weight other than a classification head is missing or has another shape, or if the files
  * have backbone weights that the architecture lacks.
@@ -127,15 +140,16 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 export async function matchStateDict(
   modelName: string,
   layout: StateLayout,
-  { weights: mappings, config, growsEmbeddings }: Pick<PretrainedInfo, 'weights' | 'config' | 'growsEmbeddings'>,
+  info: Pick<PretrainedInfo, 'weights' | 'config' | 'growsEmbeddings' | 'unusedModules'>,
   whole: readonly StreamedTensor[],
   adapter?: AdapterWeights,
 ): Promise<WeightMatch> {
   if (whole.some(({ name }) => quantizationScales.test(name))) throw quantizedError(modelName);
-  const multimodal = multimodalModels.get(config['model_type']);
-  const stateDict = multimodal
-    ? whole.filter(({ name }) => isTextWeight(name)).map((each) => ({ ...each, name: multimodal.savedKey(each.name) }))
-    : whole;
+  const { config, growsEmbeddings } = info;
+  const { savedKey = String } = multimodalModels.get(config['model_type']) ?? {};
+  const stateDict = whole
+    .filter(({ name }) => !isPassedOn(info, name))
+    .map((each) => ({ ...each, name: savedKey(each.name) }));
   const shapes = new Map(allTensors(layout).map(({ name, shape }) => [name, shape]));
   // Early BERT checkpoints say gamma and beta.
   const byKey = new Map(
@@ -144,6 +158,7 @@ export async function matchStateDict(
   // The keys of a base model, such as GPT2Model, lack the first component. Those of Qwen3.5's text model may have more.
   const find = (key: string) =>
     byKey.get(key) ?? byKey.get(key.slice(key.indexOf('.') + 1)) ?? byKey.get(key.replace(/^model\b/, textBackbone));
+  const mappings = info.weights.map((mapping) => inLayoutOf(mapping, (key) => find(key) !== undefined));
   const unused = new Set(stateDict.filter(({ name }) => !buffers.test(name)));
   const sources = new Map<string, SourceTensor>();
   const mapped = new Set(mappings.map(({ name }) => name));
@@ -157,7 +172,7 @@ export async function matchStateDict(
     if (stored !== undefined) unused.delete(stored);
     const grows = growsEmbeddings && stored !== undefined && rows === vocabSize && stored.shape[0]! < rows!;
     const base = grows ? withMeanRows(stored, rows!) : stored;
-    return adapter === undefined ? base : adapter.apply(mapping, key, base);
+    return adapter === undefined || isOfExperts(mapping) ? base : adapter.apply(mapping, key, base);
   };
   const adapterValues = (mapping: WeightMapping) => {
     if (mapping.tokenIds === undefined) return adapter?.matrix(mapping);
@@ -173,7 +188,7 @@ export async function matchStateDict(
       mapping.role === 'adapter' ? adapterValues(mapping) : initialValues(mapping, name, rows),
     );
     const parts = found.filter((part) => part !== undefined);
-    const keys = mapping.tiedTo === undefined ? mapping.keys : [mapping.tiedTo];
+    const keys = entries.map(({ name }) => mapping.tiedTo ?? name);
     const mismatches = entries.flatMap(({ shape: expected }, at) => {
       const actual = found[at]?.shape.join(', ');
       if (actual === undefined) return [keys[at]!];
@@ -184,7 +199,7 @@ export async function matchStateDict(
     if (mismatches.length > 0)
       (mapping.role === 'head' || mapping.role === 'newHead' ? missing : problems).push(...mismatches);
     else if (mapping.role === 'newHead') missing.push(...keys.map((key) => `${key} (the file's is for other labels)`));
-    else sources.set(mapping.name, concatenated(mapping, shape, parts));
+    else sources.set(mapping.name, sourceOf(mapping, shape, parts, adapter));
   }
   if (problems.length > 0)
     throw modelError(modelName, `config.json does not match the weights, which lack ${listNames(problems)}`);
@@ -237,22 +252,20 @@ async function startEqually(a: StreamedTensor, b: StreamedTensor | undefined): P
   return isDeepStrictEqual(await start(a), await start(b));
 }
 
-/** PyTorch's output axis is the first, so concatenating along it reads the parts in sequence. */
-function concatenated(
-  { name, layout, keys, isMerged }: WeightMapping,
+/** PyTorch's output axis is the first, as is that of the experts, so concatenating reads the parts in sequence. */
+function sourceOf(
+  mapping: WeightMapping,
   shape: readonly number[],
   parts: StreamedTensor[],
+  adapter: AdapterWeights | undefined,
 ): SourceTensor {
-  async function* chunks(range: ElementRange = { first: 0, end: Infinity }) {
-    let start = 0;
-    for (const part of parts) {
-      const { first, end } = overlap(range, { first: start, end: start + elementsOf(part.shape) });
-      if (first < end) yield* part.chunks({ first: first - start, end: end - start });
-      start += elementsOf(part.shape);
-    }
-  }
-  const [inputs = 1, outputs = 1] = shape.slice(-2);
+  const { name, layout, keys, isMerged } = mapping;
+  const whole = concatenated(name, shape, parts);
   // A merged head that starts from a tied embedding gets an update of its own.
   const storedAs = JSON.stringify([parts.map((part) => part.name), isMerged && keys]);
-  return { name, shape, chunks, storedAs, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
+  if (adapter !== undefined && isOfExperts(mapping)) return { ...adapter.applyToExperts(mapping, whole), storedAs };
+  if (layout === 'interleaved')
+    return { ...whole, storedAs, transposed: { inputs: shape[0]!, outputs: elementsOf(shape.slice(1)) } };
+  const [inputs = 1, outputs = 1] = shape.slice(-2);
+  return { ...whole, storedAs, ...(layout === 'transposed' && { transposed: { inputs, outputs } }) };
 }

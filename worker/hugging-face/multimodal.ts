@@ -24,10 +24,17 @@ const llavaKey = (name: string) =>
 export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({
     gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },
+    gemma4: { className: 'Gemma4ForConditionalGeneration', textType: 'gemma4_text', isTied: true, savedKey: String },
     mistral3: { className: 'Mistral3ForConditionalGeneration', textType: 'mistral', isTied: true, savedKey: llavaKey },
     qwen3_5: {
       className: 'Qwen3_5ForConditionalGeneration',
       textType: 'qwen3_5_text',
+      isTied: false,
+      savedKey: String,
+    },
+    qwen3_5_moe: {
+      className: 'Qwen3_5MoeForConditionalGeneration',
+      textType: 'qwen3_5_moe_text',
       isTied: false,
       savedKey: String,
     },

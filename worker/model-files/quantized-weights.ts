@@ -1,6 +1,6 @@
-import { rangeOf } from '../checkpoint/shards.ts';
-import { mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
-import { dequantizeNf4 } from '../engine/nf4.ts';
+import { type ElementRange, rangeOf } from '../checkpoint/shards.ts';
+import { chunkBytes, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
+import { dequantizeBlocks, dequantizeNf4, isStack, nf4BlockSize, nf4Runs, nf4Shape } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
 import type { WeightMatch } from './initial-weights.ts';
@@ -43,10 +43,26 @@ export function dequantized(model: TrainedModel, kept: Iterable<string> = []): T
 }
 
 function asFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
-  async function* chunks(range?: { first: number; end: number }) {
+  if (isStack(shape)) return stackAsFloats(source, shape);
+  async function* chunks(range?: ElementRange) {
     const values = new Float32Array(elementsOf(source.shape));
     await readTensor(source, values);
     yield dequantizeNf4(values, shape).subarray(range?.first, range?.end);
   }
   return { name: source.name, shape, chunks, ranges: () => [rangeOf({ shape })] };
+}
+
+/** A stack of experts may have gigabytes, so it is read in runs of blocks. */
+function stackAsFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
+  const elements = elementsOf(shape);
+  async function* chunks({ first, end }: ElementRange = { first: 0, end: elements }) {
+    for (let start = first - (first % nf4BlockSize); start < end; start += chunkBytes / 4) {
+      const length = Math.min(chunkBytes / 4, end - start);
+      const packed = new Float32Array(elementsOf(nf4Shape([length])));
+      for (const run of nf4Runs(elements, start, start + length))
+        await readTensor(source, packed.subarray(run.from, run.from + run.length), run.to);
+      yield dequantizeBlocks(packed, length).subarray(Math.max(0, first - start));
+    }
+  }
+  return { name: source.name, shape, chunks };
 }

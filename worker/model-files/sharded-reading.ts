@@ -2,7 +2,7 @@ import { distribute, type Peers, type Piece, pieceOf } from '../checkpoint/piece
 import type { ElementRange } from '../checkpoint/shards.ts';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { drainConcurrently, poolFor, type RunTask } from '../checkpoint/tasks/pool.ts';
-import { nf4BlockSize, nf4Runs } from '../engine/nf4.ts';
+import { isStack, nf4BlockSize, nf4Runs } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { Shard, StateTensor } from '../graph/saved-model.ts';
 import { readTensor, type SourceTensor } from './source-tensor.ts';
@@ -32,14 +32,16 @@ export function planReads(sources: readonly SourceTensor[], shard: Shard, maxEle
   });
 }
 
+const hasNf4Order = ({ transposed, shape }: SourceTensor) => transposed !== undefined || isStack(shape);
+
 function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly ElementRange[] {
   const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
   const elements = elementsOf(shape);
   if (elements === 0) return [];
   // The blocks of NF4 run along the rows of PyTorch, so they cross all rows of a matrix that is stored otherwise.
   const quantized = group.filter(({ isQuantized }) => isQuantized);
-  if (quantized.some((source) => !source.transposed)) return [{ first: 0, end: elements }];
-  if (transposed === undefined && ranges !== undefined) {
+  if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
+  if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
     // A checkpoint fetches the blocks of one read concurrently.
     const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
     return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
@@ -87,18 +89,19 @@ export async function loadReads(
 
 /** The pieces that the stored `values` from `first` on become. They are views of `values` or of `buffer`. */
 async function convert(
-  { name, shape, transposed, isQuantized }: SourceTensor,
+  source: SourceTensor,
   values: Float32Array,
   first: number,
   buffer: SharedArrayBuffer,
   run: RunTask,
 ): Promise<Piece[]> {
+  const { name, shape, transposed, isQuantized } = source;
   const data = new Float32Array(buffer);
   const output = { name, shape: [data.length], data };
   const reordered = data.subarray(0, values.length);
   if (isQuantized) {
-    if (!transposed) await run({ kind: 'transpose', values, rows: shape[0]! }, output);
-    await run({ kind: 'quantize', values: transposed ? values : reordered }, output);
+    if (!hasNf4Order(source)) await run({ kind: 'transpose', values, rows: shape[0]! }, output);
+    await run({ kind: 'quantize', values: hasNf4Order(source) ? values : reordered }, output);
     const runs = nf4Runs(elementsOf(shape), first, first + values.length);
     return runs.map(({ from, to, length }) => pieceOf(name, data.subarray(from, from + length), { first: to }));
   }

@@ -39,6 +39,44 @@ export function withLowRankUpdate(
   return { name: weight.name, shape: weight.shape, chunks };
 }
 
+/** {@link withLowRankUpdate} for each matrix of a stack. All three tensors have an additional first axis. */
+export function withLowRankUpdates(
+  stack: ModelTensor,
+  lefts: ModelTensor,
+  rights: ModelTensor,
+  scale: number,
+): StreamedTensor {
+  const matrices = Array.from({ length: stack.shape[0]! }, (_, at) => {
+    const matrixOf = (tensor: ModelTensor) => {
+      const shape = tensor.shape.slice(1);
+      return partOf(tensor, at * elementsOf(shape), shape);
+    };
+    return withLowRankUpdate(matrixOf(stack), matrixOf(lefts), matrixOf(rights), scale);
+  });
+  return concatenated(stack.name, stack.shape, matrices);
+}
+
+/** The values of a tensor from `start` on that fill `shape`. */
+export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
+  async function* chunks({ first, end }: ElementRange = { first: 0, end: elementsOf(shape) }) {
+    yield* valuesOf(tensor, { first: start + first, end: start + end });
+  }
+  return { name: tensor.name, shape, chunks };
+}
+
+/** The values of `parts` in sequence. */
+export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
+  async function* chunks(range: ElementRange = { first: 0, end: Infinity }) {
+    let start = 0;
+    for (const part of parts) {
+      const { first, end } = overlap(range, { first: start, end: start + elementsOf(part.shape) });
+      if (first < end) yield* part.chunks({ first: first - start, end: end - start });
+      start += elementsOf(part.shape);
+    }
+  }
+  return { name, shape, chunks };
+}
+
 function multiplyRow(row: Float32Array, matrix: Float32Array, product: Float64Array): void {
   product.fill(0);
   for (let k = 0, from = 0; k < row.length; k++) {
@@ -125,8 +163,12 @@ export function roundedToNf4(weight: ModelTensor): StreamedTensor {
 }
 
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
+  // Consecutive ranges share the values, which are freed soon after the last.
+  let recent: WeakRef<Float32Array> | undefined;
   async function* chunks(range?: ElementRange) {
-    yield (await compute()).subarray(range?.first, range?.end);
+    const values = recent?.deref() ?? (await compute());
+    recent = new WeakRef(values);
+    yield values.subarray(range?.first, range?.end);
   }
   return { name, shape, chunks };
 }

@@ -2,6 +2,7 @@ import { createRequire } from 'node:module';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import type { LayersModel, SymbolicTensor as TfSymbolicTensor } from '../engine/tf.ts';
+import type { CausalAttentionOptions } from '../engine/tfjs/layers/causal-attention.ts';
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
 import type { GatedDeltaRuleOptions } from '../engine/tfjs/layers/gated-delta-rule.ts';
 import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
@@ -9,6 +10,7 @@ import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
 import type * as registered from '../engine/tfjs/layers/register.ts';
 import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
+import type { RoutedExpertsOptions, RoutingOptions } from '../engine/tfjs/layers/routed-experts.ts';
 import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
 import type {
   TrainableTokensEmbeddingOptions,
@@ -17,6 +19,7 @@ import type {
 import { integer, matching, mustBe, optionProblems, options, select } from './options.ts';
 
 export type {
+  CausalAttentionOptions,
   GatedDeltaRuleOptions,
   LayerOptions,
   LoraDenseOptions,
@@ -24,6 +27,8 @@ export type {
   MultiHeadAttentionOptions,
   PositionEmbeddingOptions,
   RmsNormalizationOptions,
+  RoutedExpertsOptions,
+  RoutingOptions,
   TiedOutputHeadOptions,
 };
 
@@ -84,14 +89,7 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     slidingWindow: integer(1).optional(),
     scale: positive.optional(),
     qkNorm: options(rmsNorm).optional(),
-    rotary: select((value) =>
-      isObject(value) && 'frequencies' in value
-        ? options({
-            frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
-            scale: positive.optional(),
-          })
-        : options({ theta: positive }),
-    ).optional(),
+    rotary,
     temperature: options({ beta: positive, period: integer(1) }).optional(),
     outputGate: flag,
     useBias: flag,
@@ -101,6 +99,68 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     outputInitializer: initializer,
     lora: options({ ...lora, targets: z.array(z.enum(['q', 'k', 'v', 'qkv', 'output'])) }).optional(),
   });
+}
+
+/**
+ * Causal attention without its projections, like PyTorch's `scaled_dot_product_attention` with `is_causal`. Apply it to
+ * `[q, k, v]`, each `[batchSize, length, heads, headDim]`, or for packed documents to `[q, k, v, positions]`. Keys and
+ * values may have fewer heads. The output is `[batchSize, length, heads × headDim]`.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const attention = causalAttention({ slidingWindow: 512, rotary: { theta: 10000 } });
+ */
+export function causalAttention(settings: CausalAttentionOptions = {}): Layer {
+  const limits = { maxDocuments: integer(1).optional(), slidingWindow: integer(1).optional() };
+  return create('causalAttention', settings, { ...limits, scale: positive.optional(), rotary, dropout });
+}
+
+/**
+ * A sparse mixture of experts (Shazeer et al., 2017). A router chooses `topK` gated MLPs for each token of `x`,
+ * `[batchSize, length, features]`, and the output is their weighted sum. Apply it to `x`, or to `[x, routerInput]`.
+ *
+ * - No token is dropped, so a token's result does not depend on the others. The router computes in float32.
+ * - The weights have the order of transformers: `router` is `[numExperts, features]`, `gate_up_kernel` is
+ *   `[numExperts, 2 × units, features]`, and `down_kernel` is `[numExperts, features, units]`.
+ * - Validation reports `expertImbalance`: the tokens of a layer's busiest expert divided by the mean, averaged over the
+ *   layers. It and the load-balancing loss count the tokens of each sample up to its last label.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const experts = routedExperts({ numExperts: 32, topK: 4, units: 512, loadBalancingWeight: 0.001 });
+ */
+export function routedExperts(settings: RoutedExpertsOptions): Layer {
+  const { numExperts, groups = { count: 1, topK: 1 } } = settings;
+  const groupSize = numExperts / groups.count;
+  const atMost = (limit: number, what: string) =>
+    integer(1).refine((value) => !(Number(value) > limit), mustBe(`at most ${what}`));
+  const isGroupCount = (count: unknown) => count === 1 || (Number.isInteger(groupSize) && groupSize >= 2);
+  return create('routedExperts', settings, {
+    numExperts: integer(1),
+    topK: atMost(groupSize * groups.topK, 'the number of experts to choose from'),
+    units: integer(1),
+    activation: z.enum(['swish', 'gelu', 'gelu_new', 'relu', 'tanh']).optional(),
+    scoring: z.enum(['softmax', 'sigmoid']).optional(),
+    normalize: flag,
+    scale: positive.optional(),
+    useExpertScale: flag,
+    useSelectionBias: flag,
+    groups: options({
+      count: integer(1).refine(isGroupCount, mustBe('a divisor of numExperts that leaves two experts in each group')),
+      topK: atMost(groups.count, 'groups.count'),
+    }).optional(),
+    loadBalancingWeight: z.number(mustBe('at least 0')).min(0).optional(),
+    kernelInitializer: initializer,
+    lora: options({ rank: lora.rank, alpha: lora.alpha, targets: z.array(z.enum(['gate_up', 'down'])) }).optional(),
+  });
+}
+
+/**
+ * Multiplies its input by the weight `factor`, `[1]`, which starts at 1.
+ * @throws TypeError if an option is invalid
+ * @example
+ * const gain = scale({ name: 'gain' });
+ */
+export function scale(settings: LayerOptions = {}): Layer {
+  return create('scale', settings, {});
 }
 
 /**
@@ -162,7 +222,7 @@ export function loraEmbedding(settings: LoraEmbeddingOptions): Layer {
  * const norm = rmsNormalization({ epsilon: 1e-5 });
  */
 export function rmsNormalization(settings: RmsNormalizationOptions = {}): Layer {
-  return create('rmsNormalization', settings, rmsNorm);
+  return create('rmsNormalization', settings, { ...rmsNorm, useScale: flag });
 }
 
 /**
@@ -232,6 +292,14 @@ const flag = z.boolean(mustBe('true or false')).optional();
 const positive = z.number(mustBe('a positive number')).positive();
 const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional();
 const rmsNorm = { epsilon: positive.optional(), zeroCentered: flag };
+const rotary = select((value) =>
+  isObject(value) && 'frequencies' in value
+    ? options({
+        frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
+        scale: positive.optional(),
+      })
+    : options({ theta: positive }),
+).optional();
 const lora = { rank: integer(1), alpha: positive.optional(), dropout };
 const initializer = matching(
   (value) => isObject(value) && 'apply' in value,

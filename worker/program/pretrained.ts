@@ -4,18 +4,24 @@ export interface WeightMapping {
   name: string;
   /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
   keys: readonly string[];
-  /** For a module that is `saved`, its keys in an adapter's file, which are never renamed. */
+  /** Other `keys` that a file may have instead. In these, `*` stands for each index of the first axis, as for experts. */
+  otherKeys?: readonly (readonly string[])[];
+  /** The keys in an adapter's file, which are never renamed, of a module that is `saved` or of experts that are merged. */
   adapterKeys?: readonly string[];
   /** The size of that axis for each key, if there are several. */
   units?: readonly number[];
-  /** PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. */
-  layout: 'same' | 'transposed' | 'batched';
+  /**
+   * PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. PEFT
+   * stores the `[experts, rows, columns]` of an adapter as `[experts × rows, columns]` if `stackedRows`, and as
+   * `[rows, columns × experts]` if `interleaved`.
+   */
+  layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved';
   /**
    * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than theirs, and an `adapter`
    * is never in them. A LoRA adapter's file has all but the `backbone`, including the modules that are `saved` in full.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
-  /** For an adapter, the key of the weight that it updates. */
+  /** For an adapter, the key of the weight that it updates, or the `name` of a stack of experts. */
   adapts?: string;
   /** For the adapter of trainable tokens, the rows of that weight which it replaces. */
   tokenIds?: readonly number[];
@@ -27,7 +33,7 @@ export interface WeightMapping {
   tiedTo?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
-  /** Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`. */
+  /** Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`, or that of a stack of experts. */
   quantized?: readonly number[];
 }
 
@@ -92,6 +98,8 @@ export interface PretrainedInfo {
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
+  /** See `Architecture.unusedModules`. */
+  unusedModules?: readonly string[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
 }

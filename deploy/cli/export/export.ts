@@ -53,7 +53,9 @@ export async function exportModels(
     const onDownload = ({ bytes, totalBytes }: Transfer) => {
       const tenths = Math.floor((10 * bytes) / totalBytes);
       if (tenths > shownTenths)
-        terminal.write(`${job}: downloading the base model for its vision weights, ${10 * tenths} %\n`);
+        terminal.write(
+          `${job}: downloading the base model for the weights that training does not use, ${10 * tenths} %\n`,
+        );
       shownTenths = tenths;
     };
     const { step, model } = await withNewestIntact(checkpoints, selector, terminal, ({ model }) => {

@@ -1,6 +1,7 @@
 """References for chat.test.ts. Each command reads JSON from the standard input and prints JSON.
 
 reference.py train     the validation loss of TRL's SFTTrainer before and after training with the same recipe
+reference.py evaluate  the loss of transformers on the answers of some chats, and the imbalance of its experts
 reference.py generate  the prompt tokens and the greedy answers of transformers
 """
 
@@ -67,6 +68,24 @@ def train(parameters, batches, held_out, adapter):
         return {"before": before, "after": trainer.evaluate()["eval_loss"]}
 
 
+@torch.no_grad()
+def evaluate(name, chats):
+    """An answer is what its turn adds to the prompt, up to the token that ends it."""
+    model, tokenizer = load(name)
+    losses, counts = [], 0
+    for chat in chats:
+        encode = lambda length, **options: tokenizer.apply_chat_template(chat[:length], **options)["input_ids"]
+        answers = [at for at, message in enumerate(chat) if message["role"] == "assistant"]
+        ids = encode(len(chat))
+        spans = [len(encode(at, add_generation_prompt=True)) for at in answers]
+        trained = [at for start in spans for at in range(start, ids.index(tokenizer.eos_token_id, start) + 1)]
+        output = model(torch.tensor([ids[: trained[-1]]]), output_router_logits=True)
+        losses += [-output.logits[0, at - 1].log_softmax(-1)[ids[at]].item() for at in trained]
+        chosen = torch.stack(output.router_logits).topk(model.config.num_experts_per_tok).indices
+        counts += torch.nn.functional.one_hot(chosen, model.config.num_local_experts).sum((1, 2)).float()
+    return {"loss": sum(losses) / len(losses), "imbalance": (counts.amax(1) / counts.mean(1)).mean().item()}
+
+
 def generate(folder, prompts):
     model, tokenizer = load(folder)
 
@@ -81,4 +100,4 @@ def generate(folder, prompts):
 
 
 if __name__ == "__main__":
-    print(json.dumps({"train": train, "generate": generate}[sys.argv[1]](**json.load(sys.stdin))))
+    print(json.dumps({"train": train, "evaluate": evaluate, "generate": generate}[sys.argv[1]](**json.load(sys.stdin))))

@@ -32,6 +32,8 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
   const candidates = selection.graph.nodes.filter(
     (node) =>
       (segmentOf[node.id] as number) < middle &&
+      // At a near tie, a second top k could choose other experts than the forward pass did.
+      node.kernel !== 'TopK' &&
       !selection.inlined.has(node) &&
       !node.outputs.some((id) => uses.pinned.has(id)),
   );

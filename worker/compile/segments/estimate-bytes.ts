@@ -1,5 +1,6 @@
 import { type AttentionShapes, type AttentionTarget, chooseAttention } from '../../engine/attention-choice.ts';
-import { type Computation, type TensorType, tensorBytes } from '../../engine/computation.ts';
+import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
+import { blockedWork, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { inputsOf } from '../../graph/graph.ts';
@@ -80,6 +81,9 @@ export function estimateSegmentBytes(
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
       if (gpu && isAttention(call))
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
+      const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
+      if (grouped)
+        allocate(blockedWork(grouped, gpu ? 'gpu' : 'cpu').temporaries * elementBytes[typeOf(output).type], stage);
       // The zeros that a scatter adds to depend on nothing.
       if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1).first = 0;
     }

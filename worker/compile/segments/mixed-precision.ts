@@ -1,7 +1,7 @@
 import { type ElementType, elementTypes } from '../../engine/computation.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { batchFeeds, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
+import { batchFeeds, type Graph, inputsOf, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { referenceName } from '../../graph/weight-names.ts';
 
@@ -21,6 +21,7 @@ const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
  *   autocast, this includes the residual stream.
  * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. So are the
  *   `gathered` copies of sharded matrices. The words of NF4 stay f32, which keeps their bits.
+ * - A matmul with the attribute `isFloat32`, which is that of a router, has f32 weights and results.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - So is everything between the model's last contraction and its gradient, which covers any loss.
  */
@@ -40,13 +41,19 @@ export function assignElementTypes(
       name.endsWith('/embeddings') && !gathered.has(value) ? referenceName(name) : [],
     ),
   );
-  for (const { value, weight } of graph.constants) {
-    if (weight !== undefined && !exact.has(weight) && isMatrix(graph.values[value]!)) types[value] = 'bf16';
+  const ofRouters = new Set(
+    graph.nodes.flatMap((node) => (node.attrs['isFloat32'] ? inputsOf(node).map((id) => rootOf(graph, id)) : [])),
+  );
+  const frozen = graph.constants.flatMap(({ value, weight }) =>
+    weight === undefined || exact.has(weight) ? [] : value,
+  );
+  for (const value of [...frozen, ...gathered]) {
+    if (isMatrix(graph.values[value]!) && !ofRouters.has(value)) types[value] = 'bf16';
   }
-  for (const value of gathered) if (isMatrix(graph.values[value]!)) types[value] = 'bf16';
   const ofLoss = lossNodes(graph);
   const sizeOf = (id: ValueId) => elementsOf((graph.values[id] as Value).shape);
   const producesBf16 = (node: Node): boolean => {
+    if (node.attrs['isFloat32']) return false;
     if (isModelContraction(node) || node.kernel === 'DequantizeNf4') return true;
     const inputs = inputsOf(node);
     const largest = inputs.reduce((size, id) => Math.max(size, sizeOf(id)), 0);

@@ -2,7 +2,7 @@ import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
 import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
-import { quantizeNf4, transposeMatrix } from '../nf4.ts';
+import { isStack, quantizeNf4, transposeMatrix } from '../nf4.ts';
 import { override } from '../override.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
@@ -32,7 +32,7 @@ export function quantizedWeight(data: Float32Array, shape: readonly number[]): F
   placeholders.set(
     placeholder,
     typeof matrix === 'function'
-      ? () => quantizeNf4(transposeMatrix(matrix(), shape[0]!))
+      ? () => quantizeNf4(isStack(shape) ? matrix() : transposeMatrix(matrix(), shape[0]!))
       : { nf4: matrix, elements: elementsOf(shape) },
   );
   return placeholder;

@@ -1,13 +1,22 @@
 /**
  * How a metric is computed from statistics that are summed over batches and ranks. The statistics are a row-major
- * matrix with one row per loss term or class:
+ * matrix with one row per loss term, class or layer:
  *
  * - `mean` and `perplexity`: sum and count.
  * - `precision`, `recall` and `f1Score`: true positives, predicted positives and actual positives.
  * - `auc`: a histogram of the scores of negatives, then one of positives.
+ * - `imbalance`: the tokens of each expert, and negative numbers in place of experts that the layer lacks.
  * - `confusionMatrix`: the count of each predicted class. It has no scalar value.
  */
-export type Formula = 'mean' | 'perplexity' | 'precision' | 'recall' | 'f1Score' | 'auc' | 'confusionMatrix';
+export type Formula =
+  | 'mean'
+  | 'perplexity'
+  | 'precision'
+  | 'recall'
+  | 'f1Score'
+  | 'auc'
+  | 'imbalance'
+  | 'confusionMatrix';
 
 type Row = readonly number[];
 
@@ -44,6 +53,8 @@ export function metricValue(formula: Exclude<Formula, 'confusionMatrix'>, rows: 
       return macroAverage(rows, ([correct = 0, predicted = 0, actual = 0]) => divide(2 * correct, predicted + actual));
     case 'auc':
       return average(rows.flatMap((row) => areaUnderRoc(row) ?? []));
+    case 'imbalance':
+      return average(rows.map((row) => divide(Math.max(...row), average(row.filter((count) => count >= 0)))));
   }
 }
 

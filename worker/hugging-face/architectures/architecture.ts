@@ -24,6 +24,11 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   config: Schema;
   /** Settings that the supported classes of transformers do not read either. */
   unusedSettings?: RegExp;
+  /**
+   * Modules of the backbone, such as `layers.46`, whose weights the files may have but transformers does not load. An
+   * export copies them from the base model. Default: none.
+   */
+  unusedModules?(config: z.output<Schema>): string[];
   /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
@@ -45,6 +50,7 @@ const architectureSchema = options({
   // Not instanceof: a program may bring its own copy of zod.
   config: matching((value) => isObject(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),
+  unusedModules: callable('must be a function').optional(),
   loraTargets: z.array(z.string()).optional(),
   savedKey: callable('must be a function').optional(),
   build: callable('must be a function: (nn, config, task) => decoder(nn, config, task)'),

@@ -8,6 +8,17 @@ import { trainedModel, writeModel } from '../../export/write-model.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
 import { addSmolLm3, cases, fineTune, fixture, readSafetensors, relativeError } from '../testing/fine-tune.ts';
 
+/** Of the models that do not have two. */
+const attentionLayers: Readonly<Record<string, number>> = {
+  resnet: 0,
+  'resnet-basic': 0,
+  qwen3_5: 1,
+  qwen3_5_text: 1,
+  qwen3_5_moe: 1,
+  qwen3_moe: 3,
+  gemma4: 4,
+};
+
 describe('tiny Hugging Face checkpoints', function () {
   this.timeout(120_000);
   let folder: string;
@@ -37,7 +48,10 @@ describe('tiny Hugging Face checkpoints', function () {
     for (const [key, { shape, data }] of Object.entries(exported)) {
       assert.deepEqual(shape, expected[key]?.shape, key);
       const error = relativeError(data, expected[key]?.data);
-      assert.ok(error < 3e-4 || key.endsWith('num_batches_tracked'), `${key}: ${error}`);
+      assert.ok(
+        error < (/moe|gemma4/.test(name) ? 1e-4 : 3e-4) || key.endsWith('num_batches_tracked'),
+        `${key}: ${error}`,
+      );
     }
     if (given.targetModules) {
       const merged = join(folder, 'merged');
@@ -58,10 +72,11 @@ describe('tiny Hugging Face checkpoints', function () {
     it(`${name}: logits, three AdamW steps and the export match transformers`, () => assertMatches(name, 'wasm'));
 
     it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed'].includes(name) ? '@native' : '@long'}`, async () => {
+      const given = cases[name]!;
       const { captured } = await assertMatches(name, 'xla');
       assert.equal(
         captured.nodes.filter(({ kernel }) => kernel === 'Attention').length,
-        name.includes('resnet') ? 0 : name.includes('qwen3_5') ? 1 : 2,
+        attentionLayers[given.model] ?? 2,
       );
     });
   }

@@ -27,7 +27,7 @@ export const decoderConfig = z.object({
 });
 
 /** The result of parsing config.json with {@link decoderConfig} or an extension of it. */
-type DecoderConfig = z.output<typeof decoderConfig>;
+export type DecoderConfig = z.output<typeof decoderConfig>;
 
 export const layerTypes = z
   .array(z.enum(['full_attention', 'sliding_attention']))
@@ -53,6 +53,10 @@ export interface DecoderOptions {
   mlp?: (path: string, layer: number) => Module;
   /** The names of the normalizations before and after each branch. Default: those of Llama, which has none after. */
   normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
+  /** Follows a layer's branches. `start` has the model's input and its embeddings. Default: nothing. */
+  afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
+  /** Follows the output head. Default: nothing. */
+  afterHead?: Module[];
 }
 
 /**
@@ -75,12 +79,15 @@ export function decoder(
     attention = (path) => selfAttention(nn, config, `${path}.self_attn`),
     mlp = (path) => gatedMlp(nn, config, `${path}.mlp`),
     normNames = { attention: ['input_layernorm'], mlp: ['post_attention_layernorm'] },
+    afterLayer,
+    afterHead = [],
   } = options;
   const shape = [task.sequenceLength(config.max_position_embeddings)];
   const inputs = nn.tf.input({ name: 'input_ids', shape, dtype: 'int32' });
   const embedding = nn.embedding(`${task.backbone}.embed_tokens`, config.vocab_size, config.hidden_size);
 
-  let x = applyLayers(inputs, embedding, ...afterEmbedding);
+  const embeddings = applyLayers(inputs, embedding, ...afterEmbedding);
+  let x = embeddings;
   for (let layer = 0; layer < config.num_hidden_layers; layer++) {
     const path = `${task.backbone}.layers.${layer}`;
     const norms = (name: string | undefined) => (name === undefined ? [] : [norm(`${path}.${name}`)]);
@@ -88,11 +95,12 @@ export function decoder(
       nn.residual(x, ...norms(before), branch, ...norms(after));
     x = residual(attention(path, layer), normNames.attention);
     x = residual(mlp(path, layer), normNames.mlp);
+    if (afterLayer) x = applyLayers(x, afterLayer(path, layer, { tokenIds: inputs, embeddings }));
   }
   const head = config.tie_word_embeddings
     ? nn.tiedHead('lm_head', embedding)
     : nn.linear('lm_head', config.vocab_size, { useBias: false });
-  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.norm`), head) };
+  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.norm`), head, ...afterHead) };
 }
 
 /** How an attention differs from Llama's. */
@@ -146,16 +154,22 @@ export function ropeOfConfig(config: DecoderConfig): RopeParameters {
 }
 
 /**
- * Computes down_proj(hidden_act(gate_proj(x)) · up_proj(x)), like `LlamaMLP`. It has no biases by default.
+ * Computes down_proj(hidden_act(gate_proj(x)) · up_proj(x)), like `LlamaMLP`. By default, it has no biases and
+ * `intermediate_size` hidden features.
  * @example
  * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
  *   decoder(nn, config, task, { mlp: (path) => gatedMlp(nn, config, `${path}.mlp`, { useBias: true }) });
  */
-export function gatedMlp(nn: Modules, config: DecoderConfig, name: string, { useBias = false } = {}): Module {
-  const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias });
+export function gatedMlp(
+  nn: Modules,
+  config: DecoderConfig,
+  name: string,
+  { useBias = false, units = config.intermediate_size } = {},
+): Module {
+  const linear = (projection: string, outputs: number) => nn.linear(`${name}.${projection}`, outputs, { useBias });
   return (x) => {
-    const gate = applyLayers(x, linear('gate_proj', config.intermediate_size), nn.activation(config.hidden_act));
-    const up = applyLayers(x, linear('up_proj', config.intermediate_size));
+    const gate = applyLayers(x, linear('gate_proj', units), nn.activation(config.hidden_act));
+    const up = applyLayers(x, linear('up_proj', units));
     return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
   };
 }

@@ -50,7 +50,7 @@ defineArchitecture({
     const options = { qkNorm: norm, scale: config.query_pre_attn_scalar ** -0.5 };
     const llama = { ...config, rope_parameters: undefined, hidden_act: config.hidden_activation };
     return decoder(nn, llama, task, {
-      afterEmbedding: [nn.tf.layers.rescaling({ scale: Math.sqrt(config.hidden_size) })],
+      afterEmbedding: [nn.multiplyBy(Math.sqrt(config.hidden_size))],
       norm: (name) => nn.rmsNorm(name, norm),
       attention: (path, layer) =>
         selfAttention(nn, llama, `${path}.self_attn`, { ...options, ...reachOf(config, layer) }),

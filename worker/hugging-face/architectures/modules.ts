@@ -2,6 +2,8 @@ import { z } from 'zod';
 import type { Tf } from '../../engine/tf.ts';
 import {
   applyLayers,
+  type CausalAttentionOptions,
+  causalAttention,
   classToken,
   type GatedDeltaRuleOptions,
   gatedDeltaRule,
@@ -12,8 +14,12 @@ import {
   multiHeadAttention,
   positionEmbedding,
   type RmsNormalizationOptions,
+  type RoutedExpertsOptions,
+  type RoutingOptions,
   rmsNormalization,
+  routedExperts,
   type SymbolicTensor,
+  scale,
   tiedOutputHead,
   trainableTokensEmbedding,
   trainableTokensHead,
@@ -52,6 +58,17 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
   projections: Record<'q' | 'k' | 'v' | 'output', string> | Record<'qkv' | 'output', string>;
 }
 
+/** Options of the experts of a layer. */
+export interface ExpertsOptions
+  extends RoutingOptions,
+    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'loadBalancingWeight'> {
+  /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
+  router: string;
+  /** The router's matrix within that module. Default: `weight`. */
+  routerKey?: string;
+  activation: Activation;
+}
+
 interface ModuleOptions {
   initializerRange: number;
   lora: LoraTargets | undefined;
@@ -61,6 +78,8 @@ interface ModuleOptions {
   trainableTokens?: readonly number[];
   /** Overrides config.json. */
   attentionDropout: number | undefined;
+  /** Overrides config.json. */
+  routerAuxLossCoef: number | undefined;
   /** The input `position_ids` of a packed model. */
   positions: SymbolicTensor | undefined;
   maxDocuments: number | undefined;
@@ -173,6 +192,51 @@ export class Modules {
     return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
   }
 
+  /** Applies {@link causalAttention} to `[q, k, v]`, and keeps packed documents apart. */
+  causalAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
+    const { positions = [], maxDocuments, attentionDropout: dropout = options.dropout ?? 0 } = this.#options;
+    return applyLayers([inputs, positions].flat(), causalAttention({ ...options, name, maxDocuments, dropout }));
+  }
+
+  /** {@link routedExperts}, with the parameters `gate_up_proj` and `down_proj` of `name`. */
+  experts(name: string, { router, routerKey = 'weight', activation, ...options }: ExpertsOptions): Layer {
+    const {
+      lora,
+      mergedLora,
+      routerAuxLossCoef: loadBalancingWeight = options.loadBalancingWeight ?? 0,
+    } = this.#options;
+    const map = (weight: string, key: string, more: Partial<WeightMapping> = {}) =>
+      this.weights.push({ name: `${name}/${weight}`, keys: [key], layout: 'same', role: 'backbone', ...more });
+    map('router', `${router}.${routerKey}`, { otherKeys: [] });
+    if (options.useSelectionBias) map('selection_bias', `${router}.e_score_correction_bias`);
+    if (options.useExpertScale) map('expert_scale', `${router}.per_expert_scale`);
+
+    const projections = ['gate_up', 'down'] as const;
+    const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
+    for (const projection of projections) {
+      // PEFT wraps the module once for each parameter, so the first adapter ends up within the second.
+      const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
+      const adapterKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
+      const isAdapted = targets.includes(projection);
+      map(`${projection}_kernel`, `${name}.${projection}_proj`, {
+        otherKeys: [projection.split('_').map((part) => `${name}.*.${part}_proj.weight`)],
+        ...(isAdapted && mergedLora && { adapterKeys }),
+      });
+      if (!isAdapted || lora === undefined) continue;
+      const adapter = { role: 'adapter', adapts: `${name}/${projection}_kernel` } as const;
+      map(`${projection}_lora_a`, adapterKeys[0], { ...adapter, layout: 'stackedRows' });
+      map(`${projection}_lora_b`, adapterKeys[1], { ...adapter, layout: 'interleaved' });
+    }
+    return routedExperts({
+      ...options,
+      name,
+      activation: activations[activation],
+      loadBalancingWeight,
+      kernelInitializer: this.#initializer,
+      ...(lora && { lora: { rank: lora.options.rank, alpha: lora.options.alpha, targets } }),
+    });
+  }
+
   /** `nn.Embedding`. */
   embedding(name: string, inputDim: number, outputDim: number): Layer {
     const { treatment, trainable, role } = this.#select(name, 'embedding');
@@ -233,11 +297,22 @@ export class Modules {
     return this.tf.layers.layerNormalization({ name, epsilon, trainable });
   }
 
-  /** {@link rmsNormalization}. */
-  rmsNorm(name: string, options: RmsNormalizationOptions): Layer {
+  /** {@link rmsNormalization}. `key` names its parameter. */
+  rmsNorm(name: string, { key = 'weight', ...options }: RmsNormalizationOptions & { key?: string }): Layer {
     const { trainable, role } = this.#select(name, 'other');
-    this.#map(name, { gamma: 'weight' }, 'same', role);
+    this.#map(name, { gamma: key }, 'same', role);
     return rmsNormalization({ ...options, name, trainable });
+  }
+
+  /** Multiplies by a buffer of shape `[1]`, which is not trained. */
+  scalar(name: string): Layer {
+    this.weights.push({ name: `${name}/factor`, keys: [name], layout: 'same', role: 'backbone' });
+    return scale({ name, trainable: false });
+  }
+
+  /** Multiplies by a constant. */
+  multiplyBy(factor: number): Layer {
+    return this.tf.layers.rescaling({ scale: factor });
   }
 
   /** `ACT2FN` of transformers. */

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { applyLayers } from '../../program/layers.ts';
 import { defineArchitecture, only, size, width } from './architecture.ts';
-import { decoder, decoderConfig, layerTypes, oneTypePerLayer, selfAttention } from './decoder.ts';
+import { type DecoderOptions, decoder, decoderConfig, layerTypes, oneTypePerLayer, selfAttention } from './decoder.ts';
 import type { Module, Modules } from './modules.ts';
 import { extendedRopeParameters, rotaryShare } from './rope.ts';
 
@@ -57,7 +57,7 @@ defineArchitecture({
     }),
 });
 
-const qwen35Config = decoderConfig.extend({
+export const qwen35Config = decoderConfig.extend({
   vocab_size: size.default(248_320),
   intermediate_size: shape.intermediate_size.unwrap().default(12_288),
   num_attention_heads: width.default(16),
@@ -81,26 +81,32 @@ const qwen35Config = decoderConfig.extend({
   output_gate_type: only('swish'),
 });
 
+export const qwen35Settings = {
+  unusedSettings: /^(mamba_ssm_dtype|mlp_only_layers|mtp_\w+)$/,
+  loraTargets: ['q_proj', 'v_proj', 'in_proj_qkv'],
+};
+
 /** The dense text models of Qwen3.5 (Qwen Team, 2026): Qwen3 with a Gated DeltaNet in three of four layers. */
 defineArchitecture({
   modelType: 'qwen3_5_text',
   classes: { languageModel: 'Qwen3_5ForCausalLM' },
   config: qwen35Config.refine(...oneTypePerLayer),
-  unusedSettings: /^(mamba_ssm_dtype|mlp_only_layers|mtp_\w+)$/,
-  loraTargets: ['q_proj', 'v_proj', 'in_proj_qkv'],
-
-  build(nn, config, task) {
-    const { layer_types: types, full_attention_interval: interval } = config;
-    const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };
-    return decoder(nn, config, task, {
-      norm: (name) => nn.rmsNorm(name, norm),
-      attention: (path, layer) =>
-        (types === undefined ? (layer + 1) % interval > 0 : types[layer] === 'linear_attention')
-          ? gatedDeltaNet(nn, config, `${path}.linear_attn`)
-          : selfAttention(nn, config, `${path}.self_attn`, { qkNorm: norm, outputGate: true }),
-    });
-  },
+  ...qwen35Settings,
+  build: (nn, config, task) => decoder(nn, config, task, qwen35Blocks(nn, config)),
 });
+
+/** The normalization and the attention of Qwen3.5. */
+export function qwen35Blocks(nn: Modules, config: z.output<typeof qwen35Config>): DecoderOptions {
+  const { layer_types: types, full_attention_interval: interval } = config;
+  const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };
+  return {
+    norm: (name) => nn.rmsNorm(name, norm),
+    attention: (path, layer) =>
+      (types === undefined ? (layer + 1) % interval > 0 : types[layer] === 'linear_attention')
+        ? gatedDeltaNet(nn, config, `${path}.linear_attn`)
+        : selfAttention(nn, config, `${path}.self_attn`, { qkNorm: norm, outputGate: true }),
+  };
+}
 
 function gatedDeltaNet(nn: Modules, config: z.output<typeof qwen35Config>, name: string): Module {
   const { linear_num_key_heads: numKeyHeads, linear_key_head_dim: keyHeadDim, linear_num_value_heads: heads } = config;

@@ -32,6 +32,7 @@ export const extendedRopeParameters = z.preprocess(
   z.discriminatedUnion('rope_type', [
     z.strictObject({ rope_type: z.literal('default'), ...common }),
     z.strictObject({ rope_type: z.literal('linear'), ...scaled }),
+    z.strictObject({ rope_type: z.literal('proportional'), ...common, factor: positive.default(1) }),
     z.strictObject({
       rope_type: z.literal('llama3'),
       ...scaled,
@@ -89,6 +90,11 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       return { frequencies };
     case 'linear':
       return { frequencies: scale(parameters.factor, () => 1) };
+    // All features are paired as in the default, but the slowest pairs do not turn.
+    case 'proportional': {
+      const frequencyOf = (pair: number) => (2 * pair + 1 < features ? rope_theta ** ((-2 * pair) / headDim) : 0);
+      return { frequencies: Array.from({ length: headDim / 2 }, (_, pair) => frequencyOf(pair) / parameters.factor) };
+    }
     case 'llama3': {
       const { factor, low_freq_factor: low, high_freq_factor: high } = parameters;
       const shareOf = (frequency: number) => (high - (pretrained * frequency) / (2 * Math.PI)) / (high - low);

@@ -32,6 +32,9 @@ export interface Case {
   epsilon?: number;
   targetModules?: 'all-linear' | string[];
   modulesToSave?: string[];
+  /** What PEFT needs besides `targetModules` to adapt the same weights. */
+  targetParameters?: string[];
+  routerAuxLossCoef?: number;
   /** Adds a cosine schedule, and weight decay as in the Trainer. */
   recipe?: boolean;
   /** Tokens per sample. Default: 8. */
@@ -48,8 +51,8 @@ export const smolLm3 = join(import.meta.dirname, '../../../deploy/examples/huggi
 export const addSmolLm3 = () => loadProgram({ builtin: 'causal-lm', architecture: smolLm3 }, '/');
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
-export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}) {
-  const training = await buildTraining({ program, parameters, batchSize: 2, seed: 0, recycling: true, engine });
+export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}, batchSize = 2) {
+  const training = await buildTraining({ program, parameters, batchSize, seed: 0, recycling: true, engine });
   const state = allocateState(training.initializers);
   const source = initialWeightsSource(program, parameters, training.model) as string;
   const context = { program: '/', checkpoints: '/', job: { namespace: '', uid: '' } };
@@ -64,6 +67,7 @@ export async function programOf({
   epsilon = 1e-5,
   targetModules,
   modulesToSave,
+  routerAuxLossCoef,
   recipe,
   length = 8,
   packed = false,
@@ -77,6 +81,7 @@ export async function programOf({
       build(tf, {
         sequenceLength: length,
         packed,
+        routerAuxLossCoef,
         lora: targetModules && { rank: 2, alpha: 4, targetModules, modulesToSave },
       }),
     loss: 'sparseSoftmaxCrossEntropy',

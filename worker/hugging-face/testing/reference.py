@@ -1,6 +1,6 @@
 """Reference numbers from transformers and PEFT, in float32 and without dropout.
 
-reference.py fixtures                 rewrites fixtures/: tiny random checkpoints and their references;
+reference.py fixtures [PATTERN]       rewrites fixtures/: tiny random checkpoints and their references, or those that match;
                                       run methods_reference.py afterwards
 reference.py compare CASE EXPORT OUT  writes the reference of a case (JSON) to OUT, with the logits of Hayate's EXPORT
 reference.py compare_all CASES FOLDER the same for each case N, with the exports FOLDER/N and FOLDER/N-merged
@@ -41,7 +41,8 @@ def batch_of(config, length=8):
 
 def load(name, **options):
     model_class = getattr(transformers, transformers.AutoConfig.from_pretrained(name).architectures[0])
-    return model_class.from_pretrained(name, dtype=torch.float32, output_loading_info=True, **options)
+    # The grouped matmul of PyTorch needs aligned sizes.
+    return model_class.from_pretrained(name, dtype=torch.float32, experts_implementation="eager", output_loading_info=True, **options)
 
 
 def forward(model, case):
@@ -67,16 +68,30 @@ def remove_bessel_correction(module, inputs, _output):
         module.running_var.data -= module.momentum * (x.var((0, 2, 3)) - x.var((0, 2, 3), correction=0))
 
 
+def load_balancing_loss(model, case):
+    """That of transformers for each sample without its padding, weighted by the tokens."""
+    inputs, labels = batch_of(model.config, case.get("length", 8))
+    samples = [ids[mask][None] for ids, mask in zip(inputs["input_ids"], labels >= 0)]
+    return sum(ids.numel() * model(ids, output_router_logits=True).aux_loss for ids in samples) / (labels >= 0).sum()
+
+
 def fine_tune(case):
     model, _ = load(case["model"])
     if "targetModules" in case:
         heads = [name for name, _ in model.named_modules() if name in ("bert.pooler.dense", "classifier")]
         saved = heads or case.get("modulesToSave")
         lora = peft.LoraConfig(r=2, lora_alpha=4, target_modules=case["targetModules"], modules_to_save=saved)
+        if "targetParameters" in case:
+            # PEFT's all-linear would also adapt the router, or not the experts.
+            linear = [name for name, module in model.named_modules() if isinstance(module, torch.nn.Linear)]
+            lora.target_modules = {name for name in linear if not re.search("lm_head|router", name)}
+            lora.target_parameters = case["targetParameters"]
         lora.exclude_modules = r".*\.(visual|vision_tower|multi_modal_projector)\..*"
         model = peft.get_peft_model(model, lora)
         for name, weight in model.named_parameters():
-            if "lora_A" in name or "lora_embedding" in name:
+            if "lora_A" in name and ".experts." in name:
+                weight.data.copy_(0.1 * sines(*weight.shape))
+            elif "lora_A" in name or "lora_embedding" in name:
                 weight.data.copy_(0.1 * sines(*weight.T.shape).T)
     before = logits_of(model, case)
     for module in model.modules():
@@ -93,6 +108,8 @@ def fine_tune(case):
     losses = []
     for _ in range(3):
         loss = torch.nn.functional.cross_entropy(forward(model, case).flatten(0, -2), labels.flatten())
+        if "routerAuxLossCoef" in case:
+            loss = loss + case["routerAuxLossCoef"] * load_balancing_loss(model, case)
         optimizer.zero_grad()
         loss.backward()
         optimizer.step()
@@ -191,12 +208,36 @@ def tiny_models():
     yield "phi3", t.Phi3ForCausalLM(t.Phi3Config(**text, **phi))
     yield "smollm3", t.SmolLM3ForCausalLM(t.SmolLM3Config(**text, no_rope_layer_interval=2))
 
+    # The experts' gate_up_proj has fewer, as many and more outputs than inputs, so no layout follows from the shapes.
+    top2 = {"num_experts_per_tok": 2}
+    multipliers = {"embedding_multiplier": 3.0, "attention_multiplier": 0.3, "residual_multiplier": 0.6, "logits_scaling": 2.0}
+    granite = text | top2 | multipliers | {"num_local_experts": 4, "intermediate_size": 4, "tie_word_embeddings": True}
+    yield "granitemoe", t.GraniteMoeForCausalLM(t.GraniteMoeConfig(**granite))
+    sparse = {"num_experts": 6, "moe_intermediate_size": 3, "num_hidden_layers": 3, "mlp_only_layers": [1], "head_dim": 8}
+    yield "qwen3_moe", t.Qwen3MoeForCausalLM(t.Qwen3MoeConfig(**text | top2 | sparse))
+    qwen |= top2 | {"num_experts": 4, "moe_intermediate_size": 5, "shared_expert_intermediate_size": 6}
+    del qwen["intermediate_size"]
+    yield "qwen3_5_moe", t.Qwen3_5MoeForConditionalGeneration(t.Qwen3_5MoeConfig(text_config=qwen, vision_config=qwen_vision))
+    routing = {"n_routed_experts": 9, "n_group": 3, "topk_group": 2, "num_experts_per_tok": 3, "routed_scaling_factor": 2.5}
+    glm = {"moe_intermediate_size": 3, "n_shared_experts": 2, "head_dim": 8, "attention_bias": True, "use_qk_norm": True}
+    yield "glm4_moe", t.Glm4MoeForCausalLM(t.Glm4MoeConfig(**text, **routing, **glm))
+    gemma = text | {"head_dim": 4, "global_head_dim": 16, "sliding_window": 3, "final_logit_softcapping": 2.0}
+    alternating = ["sliding_attention", "full_attention"]
+    small = {"num_hidden_layers": 4, "layer_types": 2 * alternating, "num_kv_shared_layers": 2, "use_double_wide_mlp": True}
+    small |= {"hidden_size_per_layer_input": 3, "vocab_size_per_layer_input": 32}
+    yield "gemma4", t.Gemma4ForConditionalGeneration(t.Gemma4Config(text_config=gemma | small))
+    large = {"layer_types": alternating, "hidden_size_per_layer_input": 0, "attention_k_eq_v": True, "num_key_value_heads": 2}
+    large |= {"num_global_key_value_heads": 1, "enable_moe_block": True, "num_experts": 4, "top_k_experts": 2}
+    yield "gemma4_moe", t.Gemma4ForCausalLM(t.Gemma4TextConfig(**gemma | large, moe_intermediate_size=5))
 
-def fixtures():
+
+def fixtures(only=""):
     root = Path(__file__).parent / "fixtures"
-    shutil.rmtree(root, ignore_errors=True)
     torch.manual_seed(0)
     for name, model in tiny_models():
+        if not re.search(only, name):
+            continue
+        shutil.rmtree(root / name, ignore_errors=True)
         # Biases of 0 and scales of 1 would hide a swapped weight.
         for weight in model.state_dict().values():
             if weight.is_floating_point():
@@ -207,6 +248,20 @@ def fixtures():
                 weight.copy_(torch.linspace(-6, 1, len(weight)))
         model.save_pretrained(root / name, max_shard_size="3KB" if name == "llama3" else "1GB")
         (root / name / "generation_config.json").unlink(missing_ok=True)
+    if not only:
+        save_processors_and_completions(root)
+    for name, case in json.loads((root.parent / "cases.json").read_text()).items():
+        if not re.search(only, case["model"]):
+            continue
+        model, reference = fine_tune(case | {"model": root / case["model"]})
+        model.save_pretrained(root / "trained", **({"save_embedding_layers": False} if "targetModules" in case else {}))
+        (weights,) = (root / "trained").glob("*.safetensors")
+        saved = {key: value.float() for key, value in load_file(weights).items()}
+        save_file(reference | saved, root / f"{name}.reference.safetensors")
+        shutil.rmtree(root / "trained")
+
+
+def save_processors_and_completions(root):
     transformers.ViTImageProcessor(size={"height": 16, "width": 16}).save_pretrained(root / "vit")
     transformers.ConvNextImageProcessor(size={"shortest_edge": 16}).save_pretrained(root / "resnet")
     vocabulary = {token: index for index, token in enumerate(["<eos>", " ", *string.ascii_lowercase, *".,?-"])}
@@ -222,13 +277,6 @@ def fixtures():
     (root / "completions.json").write_text(json.dumps([complete("hello"), complete("a cat is")]) + "\n")
     decoders = ["qwen3_5", "gemma3-vision", "mistral3", "phi3", "smollm3"]
     (root / "completions-by-model.json").write_text(json.dumps({name: complete("hi", name) for name in decoders}) + "\n")
-    for name, case in json.loads((root.parent / "cases.json").read_text()).items():
-        model, reference = fine_tune(case | {"model": root / case["model"]})
-        model.save_pretrained(root / "trained", **({"save_embedding_layers": False} if "targetModules" in case else {}))
-        (weights,) = (root / "trained").glob("*.safetensors")
-        saved = {key: value.float() for key, value in load_file(weights).items()}
-        save_file(reference | saved, root / f"{name}.reference.safetensors")
-        shutil.rmtree(root / "trained")
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ import { convolutions } from './convolution.ts';
 import { depthwiseGradients } from './depthwise.ts';
 import { elementwise, reluGrad } from './elementwise.ts';
 import { conv2dBackpropFilter } from './filter-gradient.ts';
+import { groupedLinears } from './grouped-linear.ts';
 import { indexing } from './indexing.ts';
 import { matmuls } from './matmul.ts';
 import { avgPoolGrad, maxPoolGrad } from './pooling.ts';
@@ -15,6 +16,7 @@ import { crossEntropies } from './softmax-cross-entropy.ts';
 const common: Kernels = {
   ...batchNorms,
   ...crossEntropies,
+  ...groupedLinears,
   AvgPoolGrad: avgPoolGrad,
   MaxPoolReluGrad: maxPoolGrad(0),
   ReluGrad: reluGrad,

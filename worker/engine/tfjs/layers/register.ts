@@ -1,5 +1,6 @@
 // Entry point of `hayate/layers`. This folder imports only TensorFlow.js, so that browser bundles can include it.
 import { serialization } from '@tensorflow/tfjs-core';
+import { CausalAttention } from './causal-attention.ts';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { GatedDeltaRule } from './gated-delta-rule.ts';
 import { trackKerasMasks } from './keras-masks.ts';
@@ -7,11 +8,14 @@ import { LoraDense, LoraEmbedding } from './lora.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
+import { RoutedExperts } from './routed-experts.ts';
+import { Scale } from './scale.ts';
 import { SwiGlu } from './swi-glu.ts';
 import { TiedOutputHead } from './tied-output-head.ts';
 import { TrainableTokensEmbedding, TrainableTokensHead } from './trainable-tokens.ts';
 
 export const layerClasses = {
+  causalAttention: CausalAttention,
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
   gatedDeltaRule: GatedDeltaRule,
@@ -20,6 +24,8 @@ export const layerClasses = {
   multiHeadAttention: MultiHeadAttention,
   positionEmbedding: PositionEmbedding,
   rmsNormalization: RmsNormalization,
+  routedExperts: RoutedExperts,
+  scale: Scale,
   swiGlu: SwiGlu,
   tiedOutputHead: TiedOutputHead,
   trainableTokensEmbedding: TrainableTokensEmbedding,

@@ -7,6 +7,8 @@ export interface RmsNormalizationOptions extends LayerOptions {
   epsilon?: number;
   /** Whether to multiply by 1 + gamma, with gamma starting at 0, as Gemma does. Default: false. */
   zeroCentered?: boolean;
+  /** Whether there is a gamma. Default: true. */
+  useScale?: boolean;
 }
 
 export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
@@ -30,9 +32,10 @@ export type Normalization = (x: tf.Tensor) => tf.Tensor;
 
 /** Normalizes the last axis. */
 export function createRmsNorm(
-  { epsilon = 1e-6, zeroCentered = false }: RmsNormalizationOptions,
+  { epsilon = 1e-6, zeroCentered = false, useScale = true }: RmsNormalizationOptions,
   createGamma: (initializer: Initializer) => LayerVariable,
 ): Normalization {
+  if (!useScale) return (x) => normalize(x, epsilon);
   const gamma = createGamma(zeroCentered ? initializers.zeros() : initializers.ones());
   return (x) => tf.mul(normalize(x, epsilon), zeroCentered ? tf.add(gamma.read(), 1) : gamma.read());
 }

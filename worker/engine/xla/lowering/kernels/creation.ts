@@ -1,5 +1,5 @@
 import { elementTypes } from '../../../computation.ts';
-import { nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
+import { isStack, nf4BlockSize, nf4Blocks, nf4Levels } from '../../../nf4.ts';
 import { fillUniform } from '../../../random.ts';
 import { type DType, elementsOf } from '../../../tensor.ts';
 import type { Builder, Tensor } from '../stablehlo/builder.ts';
@@ -45,7 +45,7 @@ function arange(
 
 const shiftRight = binary('shift_right_logical');
 
-/** See nf4.ts. `shape` is `[inputs, outputs]`. */
+/** See nf4.ts. `shape` is `[inputs, outputs]`, or that of a stack of experts. */
 function dequantizeNf4({ x }: Inputs<'x'>, { shape }: { shape: Shape }, { builder }: Context): Tensor {
   const [blocks, wordsPerBlock] = [nf4Blocks(shape), nf4BlockSize / 8];
   const words = builder.op('bitcast_convert', [x], { shape: x.shape, type: 'ui32' });
@@ -54,7 +54,7 @@ function dequantizeNf4({ x }: Inputs<'x'>, { shape }: { shape: Shape }, { builde
   const levels = gather(builder.constant([...nf4Levels], 'f32', [16]), [convert(codes, 'i32')]);
   const values = mul(levels, reshape(sliceAxis(x, 0, 0, blocks), [blocks, 1, 1]));
   const unpadded = sliceAxis(reshape(values, [blocks * nf4BlockSize]), 0, 0, elementsOf(shape));
-  return transpose(reshape(unpadded, shape.toReversed()), [1, 0]);
+  return isStack(shape) ? reshape(unpadded, shape) : transpose(reshape(unpadded, shape.toReversed()), [1, 0]);
 }
 
 function murmurFinalizer(word: Tensor): Tensor {

@@ -4,9 +4,10 @@ import { broadcast, broadcastShape, einsum, reshape, sizeOf } from '../stablehlo
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
-type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean };
+type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean; isFloat32?: boolean };
 
-function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, { precision }: Context): Tensor {
+function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, context: Context): Tensor {
+  const precision = attrs.isFloat32 ? 'float32' : context.precision;
   const { a, b, bias, preluActivationWeights } = inputs;
   const [left, right] = [attrs.transposeA ? 'km' : 'mk', attrs.transposeB ? 'nk' : 'kn'];
   const batch = broadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));

@@ -3,6 +3,7 @@ import { attentions } from './attention.ts';
 import { convolutions } from './convolution.ts';
 import { creations } from './creation.ts';
 import { elementwise } from './elementwise.ts';
+import { groupedLinears } from './grouped-linear.ts';
 import { indexing } from './indexing.ts';
 import type { Lowering } from './lowering.ts';
 import { matmuls } from './matmul.ts';
@@ -23,6 +24,7 @@ export const lowerings: ReadonlyMap<string, Lowering> = new Map(
     convolutions,
     creations,
     elementwise,
+    groupedLinears,
     indexing,
     matmuls,
     normalizations,

@@ -58,10 +58,11 @@ export function runComputation(
   computation: Computation,
   inputs: readonly HostData[],
   precision: Precision,
+  lowerFor = client.platform,
 ): { outputs: HostTensor[]; notes: string[] } {
   const { values, parameters, results, updates } = computation;
   const { platform, computeCapability } = client;
-  const { text, notes } = lowerComputation(computation, { platform, computeCapability, precision });
+  const { text, notes } = lowerComputation(computation, { platform: lowerFor, computeCapability, precision });
   // Hundreds of tiny kernels are not worth optimizing.
   const executable = client.compileSync(text, platform === 'cpu' ? { xla_backend_optimization_level: 0 } : {});
   const buffers = parameters.map((id, at) => client.upload(inputs[at]!, values[id]!));

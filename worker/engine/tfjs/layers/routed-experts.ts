@@ -1,0 +1,175 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { initializers, type LayerVariable, layers, type Shape } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+import { groupedLinear } from './grouped-linear.ts';
+
+/** How a router turns its logits into the experts of a token and their weights. */
+export interface RoutingOptions {
+  /** The function from the logits to the scores. Default: `softmax`. */
+  scoring?: 'softmax' | 'sigmoid';
+  /** Whether the scores of a token's experts are divided by their sum. Default: true. */
+  normalize?: boolean;
+  /** Multiplies the weights of the chosen experts. Default: 1. */
+  scale?: number;
+  /** Whether a learned `expert_scale`, `[numExperts]`, multiplies them too, as in Gemma 4. Default: false. */
+  useExpertScale?: boolean;
+  /** Whether a frozen `selection_bias`, `[numExperts]`, is added to the scores for the choice only. Default: false. */
+  useSelectionBias?: boolean;
+  /**
+   * Splits the experts into `count` groups, and chooses only among the `topK` groups whose two best scores have the
+   * largest sum, as in DeepSeek-V3. Default: one group.
+   */
+  groups?: { count: number; topK: number } | undefined;
+}
+
+export type ExpertProjection = 'gate_up' | 'down';
+
+export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
+  numExperts: number;
+  /** Experts per token. */
+  topK: number;
+  /** The hidden features of each expert. */
+  units: number;
+  /** Of the gate, by its name in `tf.layers`. Default: `swish`. */
+  activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'tanh';
+  /** The factor of the load-balancing loss, like `router_aux_loss_coef` of transformers. Default: 0. */
+  loadBalancingWeight?: number;
+  /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
+  kernelInitializer?: Initializer;
+  /** Freezes the router and the experts, and gives each expert a LoRA adapter for each of `targets`. Default: none. */
+  lora?: { rank: number; alpha?: number | undefined; targets: readonly ExpertProjection[] };
+}
+
+/** The decisions of one router in a forward pass. */
+export interface Routing {
+  layer: layers.Layer;
+  /** `[tokens, numExperts]`, with rows that sum to 1. */
+  probabilities: tf.Tensor;
+  /** Int32 `[tokens, topK]`. */
+  experts: tf.Tensor;
+  loadBalancingWeight: number;
+}
+
+let observer: ((routing: Routing) => void) | undefined;
+
+/** Runs `body`, and calls `observe` for each router. The tensors are disposed when the router's layer returns. */
+export function observeRouting<T>(observe: (routing: Routing) => void, body: () => T): T {
+  const before = observer;
+  observer = observe;
+  try {
+    return body();
+  } finally {
+    observer = before;
+  }
+}
+
+type Projection = (x: tf.Tensor, experts: tf.Tensor) => tf.Tensor;
+type Activation = { apply: (x: tf.Tensor) => tf.Tensor };
+
+export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
+  static readonly className = 'RoutedExperts';
+  /** Named as in `tf.layers.dense`, where tracing looks for a GELU. */
+  private activation!: Activation;
+  private router!: LayerVariable;
+  private selectionBias: LayerVariable | undefined;
+  private expertScale: LayerVariable | undefined;
+  private gateUp!: Projection;
+  private down!: Projection;
+
+  override build(shapes: Shape | Shape[]): void {
+    const { numExperts, units, activation = 'swish', useSelectionBias, useExpertScale, lora } = this.options;
+    const features = this.computeOutputShape(shapes).at(-1) as number;
+    const trainable = lora === undefined;
+    const activationLayer = layers.activation({ name: 'unbuilt', activation });
+    this.activation = (activationLayer as unknown as { activation: Activation }).activation;
+    this.router = this.createWeight('router', [numExperts, features], this.initializer, { trainable });
+    if (useSelectionBias)
+      this.selectionBias = this.createWeight('selection_bias', [numExperts], undefined, { trainable: false });
+    if (useExpertScale)
+      this.expertScale = this.createWeight('expert_scale', [numExperts], initializers.ones(), { trainable });
+    this.gateUp = this.projection('gate_up', features, 2 * units);
+    this.down = this.projection('down', units, features);
+    this.built = true;
+  }
+
+  override computeOutputShape(shapes: Shape | Shape[]): Shape {
+    const [x, ...others] = (Array.isArray(shapes[0]) ? shapes : [shapes]) as [Shape, ...Shape[]];
+    if (others.length > 1 || others.some((shape) => shape.join() !== x.join()))
+      throw new TypeError(`${this.name} takes x or [x, routerInput] of one shape, not ${JSON.stringify(shapes)}`);
+    return this.sequenceShape(x);
+  }
+
+  protected forward([x, routerInput = x]: [tf.Tensor, ...tf.Tensor[]]): tf.Tensor {
+    const rowsOf = (tensor: tf.Tensor) => tf.reshape(tensor, [-1, x.shape.at(-1) as number]);
+    const { experts, weights } = this.route(rowsOf(routerInput));
+    const [gate, up] = tf.split(this.gateUp(rowsOf(x), experts), 2, 2) as [tf.Tensor, tf.Tensor];
+    // The weights multiply the input of the last projection, so the backward pass needs no output of a single expert.
+    const hidden = tf.mul(tf.mul(this.activation.apply(gate), up), tf.expandDims(weights, 2));
+    return tf.reshape(this.down(hidden, experts), x.shape);
+  }
+
+  /** Returns the experts of each row and their weights, both `[tokens, topK]`. */
+  private route(rows: tf.Tensor): { experts: tf.Tensor; weights: tf.Tensor } {
+    const { numExperts, scoring = 'softmax', normalize = true, scale = 1, loadBalancingWeight = 0 } = this.options;
+    // Rounded logits would tie, and choose other experts than float32 does. Mixed precision obeys `isFloat32`.
+    const attrs = { transposeA: false, transposeB: true, isFloat32: true };
+    const logits = tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: this.router.read() }, attrs);
+    const scores = scoring === 'softmax' ? tf.softmax(logits) : tf.sigmoid(logits);
+    const experts = withoutGradient(scores, () => this.choose(scores));
+    const probabilities = scoring === 'softmax' ? scores : normalized(scores);
+    observer?.({ layer: this, probabilities, experts, loadBalancingWeight });
+
+    // The gradient of a gather would be a scatter-add, which is not deterministic on GPUs.
+    const isChosen = tf.oneHot(experts, numExperts, 1, 0, 'float32');
+    const ofChosen = (values: tf.Tensor) => tf.sum(tf.mul(isChosen, tf.reshape(values, [-1, 1, numExperts])), 2);
+    const chosen = normalize ? normalized(ofChosen(scores)) : ofChosen(scores);
+    const weights = this.expertScale ? tf.mul(chosen, ofChosen(this.expertScale.read())) : chosen;
+    return { experts, weights: scale === 1 ? weights : tf.mul(weights, scale) };
+  }
+
+  private choose(scores: tf.Tensor): tf.Tensor {
+    const { topK, groups } = this.options;
+    const biased = this.selectionBias ? tf.add(scores, this.selectionBias.read()) : scores;
+    // NaN ranks first, as in `torch.topk`. Each engine would order it differently.
+    const ranked = tf.where(tf.isNaN(biased), tf.fill(biased.shape, Infinity), biased);
+    if (groups === undefined || groups.topK === groups.count) return tf.topk(ranked, topK).indices;
+    const grouped = tf.reshape(ranked, [scores.shape[0] as number, groups.count, -1]);
+    const best = tf.topk(tf.sum(tf.topk(grouped, 2).values, 2), groups.topK).indices;
+    const isBest = tf.expandDims(tf.sum(tf.oneHot(best, groups.count, 1, 0, 'float32'), 1), 2);
+    const isEligible = tf.greater(tf.tile(isBest, [1, 1, grouped.shape[2] as number]), 0);
+    const eligible = tf.where(isEligible, grouped, tf.fill(grouped.shape, -Infinity));
+    return tf.topk(tf.reshape(eligible, scores.shape), topK).indices;
+  }
+
+  /** The last projection also adds up the experts of each token. */
+  private projection(name: ExpertProjection, inputs: number, outputs: number): Projection {
+    const { numExperts, lora } = this.options;
+    const sums = name === 'down';
+    const trainable = lora === undefined;
+    const kernel = this.createWeight(`${name}_kernel`, [numExperts, outputs, inputs], this.initializer, { trainable });
+    const project: Projection = (x, experts) => groupedLinear(x, kernel.read(), experts, { sums });
+    if (!lora?.targets.includes(name)) return project;
+
+    const { rank, alpha = rank } = lora;
+    const uniform = initializers.randomUniform({ minval: -(inputs ** -0.5), maxval: inputs ** -0.5 });
+    const a = this.createWeight(`${name}_lora_a`, [numExperts, rank, inputs], uniform);
+    const b = this.createWeight(`${name}_lora_b`, [numExperts, outputs, rank]);
+    return (x, experts) => {
+      const reduced = tf.mul(groupedLinear(x, a.read(), experts), alpha / rank);
+      const update = groupedLinear(reduced, b.read(), experts, { sums });
+      return tf.add(project(x, experts), update);
+    };
+  }
+
+  private get initializer(): Initializer {
+    return this.options.kernelInitializer ?? initializers.randomNormal({ stddev: 0.02 });
+  }
+}
+
+/** The epsilon is that of transformers. It keeps sigmoids that are all 0 from giving NaN. */
+const normalized = (scores: tf.Tensor) => tf.div(scores, tf.add(tf.sum(scores, 1, true), 1e-20));
+
+/** Hides `compute`, a function of `x`, from the gradient tape of TensorFlow.js, which cannot differentiate `topk`. */
+function withoutGradient(x: tf.Tensor, compute: () => tf.Tensor): tf.Tensor {
+  return tf.customGrad(() => ({ value: compute(), gradFunc: () => tf.zeros(x.shape) }))(x);
+}

@@ -1,0 +1,95 @@
+import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
+import { observeRouting } from '../../engine/tfjs/layers/routed-experts.ts';
+import type { Recording } from '../recording.ts';
+import { pretrainedParts } from '../reference-model.ts';
+import type { Statistics } from './builtin-metrics.ts';
+import { maskIgnored } from './masks.ts';
+import type { Ratio } from './mean.ts';
+import { defaultIgnoreIndex, type Objective } from './objective.ts';
+
+/** What one router of a mixture of experts decided for a batch. */
+export interface RecordedRouting {
+  /** `[tokens, numExperts]`, with rows that sum to 1. */
+  probabilities: Tensor;
+  /** Int32 `[tokens, topK]`. */
+  experts: Tensor;
+  loadBalancingWeight: number;
+}
+
+/** Runs a forward pass, and also returns the routing of all its layers but those of a reference model. */
+export function recordRouting<T>(recording: Recording, model: LayersModel, forward: () => T) {
+  const { referenceLayers } = pretrainedParts(model);
+  const routings: RecordedRouting[] = [];
+  const kept = (tensor: Tensor) => tf.keep(recording.tensorOf(recording.valueOf(tensor)));
+  const result = observeRouting(({ layer, probabilities, experts, loadBalancingWeight }) => {
+    if (referenceLayers.has(layer)) return;
+    routings.push({ probabilities: kept(probabilities), experts: kept(experts), loadBalancingWeight });
+  }, forward);
+  return { result, routings };
+}
+
+/** The targets of a batch. */
+interface Targets {
+  objective: Objective;
+  fed: readonly Tensor[];
+  batchSize: number;
+}
+
+/**
+ * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4), with the shares of all layers
+ * averaged as in transformers: E · Σₑ fₑ · Pₑ, which is `topK` for a uniform routing. It is computed for each sample,
+ * and the samples count by their tokens, so it does not depend on how a batch is split over ranks and steps.
+ * @returns one term for each kind of router that has a weight
+ */
+export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets): Ratio[] {
+  const weighted = routings.filter(({ loadBalancingWeight }) => loadBalancingWeight > 0);
+  const kinds = Map.groupBy(weighted, (each) => `${each.probabilities.shape} ${each.loadBalancingWeight}`);
+  return [...kinds.values()].map((layers) => {
+    const [first] = layers as [RecordedRouting];
+    const isToken = tokenMask(first, targets);
+    const tokens = tf.sum(isToken, [1, 2]);
+    const sumBySample = (of: (routing: RecordedRouting) => Tensor) => sumOverTokens(tf.addN(layers.map(of)), isToken);
+    const assigned = sumBySample(assignments);
+    const expected = sumBySample(({ probabilities }) => probabilities);
+    const products = tf.div(tf.sum(tf.mul(assigned, expected), 1), tf.maximum(tokens, 1));
+    const factor = (first.loadBalancingWeight * numExpertsOf(first)) / layers.length ** 2;
+    return { sum: tf.mul(tf.sum(products), factor), count: tf.sum(tokens) };
+  });
+}
+
+/** The metric `expertImbalance`, from the tokens of each expert in each layer. Nothing for a dense model. */
+export function expertImbalance(routings: readonly RecordedRouting[], targets: Targets) {
+  if (routings.length === 0) return [];
+  const width = Math.max(...routings.map(numExpertsOf));
+  const rows = routings.map((routing) => {
+    const counts = tf.sum(sumOverTokens(assignments(routing), tokenMask(routing, targets)), 0);
+    // Negative counts fill the row of a layer with fewer experts.
+    return counts.size === width ? counts : tf.pad(counts, [[0, width - counts.size]], -1);
+  });
+  const statistics: Statistics = { formula: 'imbalance', sums: tf.stack(rows) };
+  return [{ name: 'expertImbalance', ...statistics }];
+}
+
+const numExpertsOf = ({ probabilities }: RecordedRouting) => probabilities.shape[1] as number;
+
+/** `[tokens, numExperts]`: 1 for the experts of each token. */
+function assignments(routing: RecordedRouting): Tensor {
+  return tf.sum(tf.oneHot(routing.experts, numExpertsOf(routing), 1, 0, 'float32'), 1);
+}
+
+/** Reduces `[tokens, numExperts]` to `[batchSize, numExperts]`. */
+function sumOverTokens(values: Tensor, isToken: Tensor): Tensor {
+  return tf.sum(tf.mul(tf.reshape(values, isToken.shape.with(2, -1)), isToken), 1);
+}
+
+/**
+ * `[batchSize, length, 1]`: 0 for padding, which is what follows the last label of a sample. Without a label for each
+ * position, all positions count.
+ */
+function tokenMask({ experts }: RecordedRouting, { objective, fed, batchSize }: Targets): Tensor {
+  const shape = [batchSize, (experts.shape[0] as number) / batchSize];
+  const at = objective.targets.findIndex((target) => target.dtype === 'int32' && target.shape.join() === shape.join());
+  if (at === -1) return tf.ones([...shape, 1]);
+  const hasLabel = maskIgnored(undefined, fed[at]!, objective.targets[at]!.labels?.ignoreIndex ?? defaultIgnoreIndex)!;
+  return tf.expandDims(tf.minimum(tf.cumsum(hasLabel, 1, false, true), 1), 2);
+}

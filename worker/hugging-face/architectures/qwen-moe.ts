@@ -1,0 +1,81 @@
+import { z } from 'zod';
+import { defineArchitecture, depth, only, size, width } from './architecture.ts';
+import { decoder, decoderConfig, gatedMlp, oneTypePerLayer, selfAttention } from './decoder.ts';
+import { expertCount, loadBalancingConfig, mixtureOfExperts } from './experts.ts';
+import { qwen35Blocks, qwen35Config, qwen35Settings } from './qwen.ts';
+
+/** Qwen3 with experts (Yang et al., 2025), in all layers or in some. */
+defineArchitecture({
+  modelType: 'qwen3_moe',
+  classes: { languageModel: 'Qwen3MoeForCausalLM' },
+  config: decoderConfig.extend({
+    ...loadBalancingConfig,
+    vocab_size: size.default(151_936),
+    hidden_size: width.default(2048),
+    intermediate_size: decoderConfig.shape.intermediate_size.unwrap().default(6144),
+    num_hidden_layers: depth.default(24),
+    num_key_value_heads: width.default(4),
+    max_position_embeddings: size.default(32_768),
+    use_sliding_window: z.boolean().default(false),
+    sliding_window: size.nullable().default(4096),
+    num_experts: expertCount.default(128),
+    // transformers 5 saves num_experts under this name.
+    num_local_experts: expertCount.optional(),
+    num_experts_per_tok: expertCount.default(8),
+    moe_intermediate_size: width.default(768),
+    norm_topk_prob: z.boolean().default(false),
+    decoder_sparse_step: size.default(1),
+    mlp_only_layers: z.array(z.int()).max(256).default([]),
+    shared_expert_intermediate_size: only(0),
+    qkv_bias: only(false),
+    use_qk_norm: only(true),
+  }),
+  unusedSettings: /^max_window_layers$/,
+
+  build(nn, config, task) {
+    const slidingWindow = config.use_sliding_window ? (config.sliding_window ?? undefined) : undefined;
+    const attention = { qkNorm: { epsilon: config.rms_norm_eps }, slidingWindow };
+    const experts = {
+      numExperts: config.num_local_experts ?? config.num_experts,
+      topK: config.num_experts_per_tok,
+      units: config.moe_intermediate_size,
+      normalize: config.norm_topk_prob,
+    };
+    const isDense = (layer: number) =>
+      config.mlp_only_layers.includes(layer) || (layer + 1) % config.decoder_sparse_step > 0;
+    return decoder(nn, config, task, {
+      attention: (path) => selfAttention(nn, config, `${path}.self_attn`, attention),
+      mlp: (path, layer) =>
+        isDense(layer) ? gatedMlp(nn, config, `${path}.mlp`) : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
+    });
+  },
+});
+
+/** The text models of Qwen3.5 with experts (Qwen Team, 2026), which also have a shared expert behind a gate. */
+defineArchitecture({
+  modelType: 'qwen3_5_moe_text',
+  classes: { languageModel: 'Qwen3_5MoeForCausalLM' },
+  config: qwen35Config
+    .extend({
+      ...loadBalancingConfig,
+      hidden_size: width.default(2048),
+      num_hidden_layers: depth.default(40),
+      num_key_value_heads: width.default(2),
+      num_experts: expertCount.default(256),
+      num_experts_per_tok: expertCount.default(8),
+      moe_intermediate_size: width.default(512),
+      shared_expert_intermediate_size: width.default(512),
+      norm_topk_prob: only(true),
+    })
+    .refine(...oneTypePerLayer),
+  ...qwen35Settings,
+
+  build(nn, config, task) {
+    const { num_experts: numExperts, num_experts_per_tok: topK, moe_intermediate_size: units } = config;
+    const shared = { name: 'shared_expert', units: config.shared_expert_intermediate_size, gate: 'shared_expert_gate' };
+    return decoder(nn, config, task, {
+      ...qwen35Blocks(nn, config),
+      mlp: (path) => mixtureOfExperts(nn, config, `${path}.mlp`, { numExperts, topK, units, shared }),
+    });
+  },
+});
