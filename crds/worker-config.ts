@@ -307,6 +307,8 @@ export const finalReport = z.object({
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
   /** Of the first prompt: before training, and the latest. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
+  /** Of all prompts, if the job only evaluates. */
+  completions: z.array(z.object({ prompt: z.string(), completion: z.string() })).optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
   precision: z.enum(['float32', 'tf32', 'bfloat16']),

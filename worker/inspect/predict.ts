@@ -2,6 +2,7 @@ import { dirname } from 'node:path';
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
@@ -48,6 +49,7 @@ import { ProgramError } from '../program/program-error.ts';
 import { singleRankReducer } from '../step/gradient-reducer.ts';
 import { runTraining } from '../step/run.ts';
 import { resolveLocation } from '../storage/location.ts';
+import { forEvaluation } from '../validation/evaluation-only.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck, unavailableReason } from './check-inputs.ts';
 import { forecast, predictTradeOff } from './forecast.ts';
@@ -123,7 +125,8 @@ async function predictOn(
     const defined = await loadProgram(training.program, directory, training.seed);
     onRunning(undefined);
     const parameters = parseParameters(defined, training.parameters);
-    const loaded = withValidationSchedule(defined, parameters);
+    const scheduled = withValidationSchedule(defined, parameters);
+    const loaded = onlyEvaluates(spec) ? forEvaluation(scheduled) : scheduled;
     const program = instrument(loaded, onRunning);
     const context = {
       parameters,

@@ -205,11 +205,9 @@ class Attempt {
     const { log } = this.#context;
     const { built, plan, constants, state } = agreed;
     for (const choice of built.choices) log.info(choice);
-    log.info(
-      state.step < agreed.steps && !agreed.isFinished
-        ? `training ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`
-        : `nothing to train: all ${state.step} steps are already complete`,
-    );
+    if (state.step < agreed.steps && !agreed.isFinished)
+      log.info(`training ${built.parameters} parameters from step ${state.step} to ${agreed.steps}`);
+    else if (agreed.steps > 0) log.info(`nothing to train: all ${state.step} steps are already complete`);
     this.#identity = agreed.identity;
     this.#tracker.begin(built.monitor, state.earlyStopping);
     telemetry.started(built, { plan, constants }, state.step, agreed);

@@ -55,7 +55,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...dataRows(ranks),
     ...startRows(state, first),
     ...validationRows(state, first),
-    ...Object.entries(first.completion ?? {}).map(([name, text = '']) => row(name, quoted(text.trim()))),
+    ...completionRows(first),
     row('weights', weightsText(first, ranks)),
     ...communicationRows(first, ranks),
     ...memoryRows(first, ranks),
@@ -77,6 +77,7 @@ function headline({ state, seconds }: JobResult, first: FinalReport): string {
 }
 
 function trainingText(state: JobState, first: FinalReport): string {
+  if (first.steps === 0) return `none, since steps is 0; nothing is saved (${engineText(first)})`;
   const loss = first.loss === undefined ? '' : `, last loss ${first.loss.toFixed(4)}`;
   const { steps, seconds } = first.trained;
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
@@ -120,6 +121,11 @@ function validationRows({ totalSteps }: JobState, { steps, validation, best, sto
   ];
 }
 
+function completionRows({ completion, completions = [] }: FinalReport): string[] {
+  const texts = [completion ?? {}, ...completions].flatMap((each) => Object.entries<string | undefined>(each));
+  return texts.map(([name, text = '']) => row(name, quoted(text.trim())));
+}
+
 function modelRows(
   { isModelPersistent }: JobState,
   { model, validation, best }: FinalReport,
@@ -159,6 +165,7 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
     const buckets = bucketsByCollective[collective];
     return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${count(buckets, 'bucket')}`}`;
   });
+  if (first.steps === 0) return [];
   if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
   const exposed = Math.max(...ranks.map((r) => r.communication.exposedSeconds));
   const { steps, seconds } = first.trained;
@@ -256,6 +263,7 @@ export function nextSteps(
     return model === undefined ? [] : [`  ${reportUrl(model)}`];
   });
   const isExplained = results.some(({ ranks }) => ranks[0]?.communication.limits?.causes !== undefined);
+  const hasCurves = results.length === 0 || results.some(({ ranks }) => ranks[0]?.steps !== 0);
   const volume = kind === 'run' ? sharedVolume : 'volume';
   const first = results[0]?.ranks[0]?.model ?? '';
   const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
@@ -270,7 +278,7 @@ export function nextSteps(
     ...exports,
     'Where to look next',
     `  logs, reports and checkpoints of this run   ${directory}`,
-    `  curves in TensorBoard                       tensorboard --logdir ${logs}`,
+    ...(hasCurves ? [`  curves in TensorBoard                       tensorboard --logdir ${logs}`] : []),
     ...(isExplained ? [`  step time breakdown                         npx hayate explain ${directory}`] : []),
     '  a local cluster for kubectl                 npx hayate up',
     '  train your own model                        npx hayate help run',
@@ -303,6 +311,7 @@ export function finishedEvent(result: JobResult): object {
     validation: first?.validation ?? null,
     best: first?.best ?? null,
     completion: first?.completion ?? null,
+    ...(first?.completions && { completions: first.completions }),
     stoppedEarly: first?.stoppedEarly ?? null,
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
     communication: {

@@ -36,8 +36,9 @@ export function progressLine(state: JobState, columns: number): string {
     const share = report.export.bytes / report.export.totalBytes;
     return cut(`${state.name}  ${bar(share)} ${fields(state).join('')}`, columns);
   }
-  const percent = Math.floor((100 * report.step) / state.totalSteps);
-  let line = `${state.name}  ${bar(report.step / state.totalSteps)} ${String(percent).padStart(3)} %`;
+  const totalSteps = Math.max(1, state.totalSteps);
+  const percent = Math.floor((100 * report.step) / totalSteps);
+  let line = `${state.name}  ${bar(report.step / totalSteps)} ${String(percent).padStart(3)} %`;
   for (const field of fields(state)) {
     if (line.length + 2 + field.length > columns) break;
     line += `  ${field}`;

@@ -21,7 +21,7 @@ export function nextSteps(
     results.find(({ state }) => state.name === name && state.namespace === namespace);
   const commands = jobs.flatMap((job) => {
     const { state, ranks } = resultOf(job) ?? {};
-    if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true) return [];
+    if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
     return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]?.fineTuned);
   });
   const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));

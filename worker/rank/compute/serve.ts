@@ -1,5 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import {
   byteChunks,
   hasShardedWeights,
@@ -42,6 +42,7 @@ import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import { forEvaluation } from '../../validation/evaluation-only.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from './messages.ts';
@@ -145,7 +146,8 @@ class Compute {
     this.#module = moduleFile(training.program, directory);
     const defined = await loadProgram(training.program, directory, training.seed);
     const parameters = parseParameters(defined, training.parameters);
-    const loaded = withValidationSchedule(defined, parameters);
+    const scheduled = withValidationSchedule(defined, parameters);
+    const loaded = onlyEvaluates(config) ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
     // Taken on the data thread, while this one traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());

@@ -331,20 +331,29 @@ export function finalReport(
 /** A prompt may be a whole document, and the final report is one line of the log. */
 const maxShownCharacters = 300;
 
-function fineTuningOf({ built, predictions, rank }: Run): Pick<FinalReport, 'fineTuned' | 'completion'> {
-  const { config, adapterConfig } = built?.model?.pretrained ?? {};
+function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 'completions'> {
+  const { built, predictions, rank, totalSteps } = run;
+  const { pretrained } = built?.model ?? {};
   const { completions = [] } = predictions ?? {};
+  const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
+  // A job that only evaluates has neither a model to export nor a report with its completions.
+  if (totalSteps === 0) {
+    const all = completions.flatMap(({ samples }) => samples);
+    return all.length === 0 ? {} : { completions: all.map(({ prompt, completion }) => ({ prompt: cut(prompt), completion })) };
+  }
   const [after] = completions.findLast(({ step }) => step > 0)?.samples ?? [];
   const before = completions.find(({ step }) => step === 0)?.samples.find(({ prompt }) => prompt === after?.prompt);
-  const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
   const completion = after && {
     prompt: cut(after.prompt),
     ...(before && { before: cut(before.completion) }),
     after: cut(after.completion),
   };
   return {
-    ...(config && {
-      fineTuned: { isAdapter: adapterConfig !== undefined, isCausal: isCausal(String(config['architectures'])) },
+    ...(pretrained && {
+      fineTuned: {
+        isAdapter: pretrained.adapterConfig !== undefined,
+        isCausal: isCausal(String(pretrained.config['architectures'])),
+      },
     }),
     ...(completion && rank === 0 && { completion }),
   };

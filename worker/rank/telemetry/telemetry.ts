@@ -6,7 +6,7 @@ import {
   describeStraggler,
   describeTransfer,
   type FinalReport,
-  isOfStartup,
+  isOfStartup, onlyEvaluates,
   type Network,
   type Straggler,
   type Transfer,
@@ -148,7 +148,8 @@ export class Telemetry {
       ...(this.#saving && { saving: this.#saving }),
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
     };
-    return this.#run.rank === 0 && (report.totalSteps > 0 || isOfStartup(report)) ? report : undefined;
+    const knowsLength = report.totalSteps > 0 || onlyEvaluates(this.#context.config);
+    return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }
 
   progressed({ compilation, download, ...preparation }: StartupProgress): void {

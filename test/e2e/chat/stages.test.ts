@@ -1,0 +1,134 @@
+import assert from 'node:assert/strict';
+import { execFile, execFileSync } from 'node:child_process';
+import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { promisify } from 'node:util';
+import { commit, HubServer } from '../../../worker/hugging-face/testing/hub-server.ts';
+import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
+import { startS3Server } from '../../../worker/storage/testing/s3-server.ts';
+import { writeTinyChatModel } from './tiny-model.ts';
+
+const root = path.resolve(import.meta.dirname, '../../..');
+const checkpoints = '.hayate/volume/checkpoints';
+
+let directory: string;
+let env: NodeJS.ProcessEnv;
+const read = (file: string) => readFileSync(path.join(directory, file), 'utf8');
+const hayate = (...args: string[]) =>
+  promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory, env });
+
+function useExamples(): void {
+  beforeEach(() => {
+    directory = mkdtempSync(path.join(tmpdir(), 'hayate-stages-'));
+    cpSync(path.join(root, 'deploy/examples/hugging-face'), directory, { recursive: true });
+    env = process.env;
+  });
+  afterEach(() => rmSync(directory, { recursive: true }));
+}
+
+const setFlags = (settings: readonly string[]) =>
+  settings.flatMap((each) => ['--set', each.replace(/^\./, 'training.parameters.')]);
+
+/** Runs a manifest, and returns its first and last validation. A setting that starts with a dot is a parameter. */
+async function run(manifest: string, ...settings: string[]) {
+  const { stdout } = await hayate('run', manifest, '--json', ...setFlags(settings));
+  const events = stdout
+    .trimEnd()
+    .split('\n')
+    .map((line) => JSON.parse(line));
+  const validations = events.filter(({ event }) => event === 'validation').map(({ metrics }) => metrics);
+  return { first: validations[0], last: validations.at(-1), finished: events.at(-1) };
+}
+
+/** The files of the first stage, with the times of their last change. */
+const filesOfChat = () =>
+  globSync([`${checkpoints}/models/default/chat/**`, `${checkpoints}/*/*/*.safetensors`], { cwd: directory }).map(
+    (file) => `${file} ${statSync(path.join(directory, file)).mtimeMs}`,
+  );
+
+const assertClose = (actual: number, expected: number) =>
+  assert.ok(Math.abs(actual - expected) < 1e-5, `${actual} instead of ${expected}`);
+
+describe('stages of a tiny model @e2e', function () {
+  this.timeout(900_000);
+  useExamples();
+  let hub: HubServer;
+  beforeEach(async () => {
+    writeTinyChatModel(path.join(directory, 'tiny'));
+    hub = new HubServer(path.join(directory, 'tiny'), { owner: 'HuggingFaceTB', sha: commit });
+    env = { ...env, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: path.join(directory, 'hub') };
+  });
+  afterEach(() => hub.close());
+  const short = ['training.epochs=null', 'training.steps=2', 'workers.replicas=1'];
+  const evaluation = [...short, 'training.steps=0', '.lora=null'];
+
+  it('continue an adapter with DPO, and evaluate it, without changing the first job', async () => {
+    const { stdout: unchecked } = await hayate('validate', 'chat-dpo.yaml');
+    assert.match(unchecked, /is valid; its program was not checked: job:chat: no earlier job chat/);
+    const sft = await run('chat.yaml', ...short, '.prompts=[]', '.addedTokens=[captain]');
+    const files = filesOfChat();
+
+    const dpo = await run('chat-dpo.yaml', '.learningRate=0.01');
+    assertClose(dpo.first.loss, Math.LN2);
+    assert.ok(dpo.last.rewardMargin > 0);
+    const adapter = JSON.parse(read(`${checkpoints}/models/default/chat-dpo/adapter_config.json`));
+    assert.deepEqual([adapter.base_model_name_or_path, adapter.revision], ['HuggingFaceTB/SmolLM2-135M-Instruct', commit]);
+    const published = ['README.md', 'index.html'].map((file) => read(`${checkpoints}/models/default/chat-dpo/${file}`));
+    assert.match(published[0]!, /initial adapter \| the model of job chat.*preferences\.jsonl/s);
+    assert.ok(!published.join().includes(directory));
+
+    const evaluated = await run('chat.yaml', ...evaluation, '.model=job:chat', '.prompts=[what, who]');
+    assertClose(evaluated.last.loss, sft.last.loss);
+    assert.equal(evaluated.finished.completions.length, 2);
+    assert.deepEqual(filesOfChat().filter((file) => files.includes(file)), files);
+    assert.deepEqual(readdirSync(path.join(directory, checkpoints, 'models/default')), ['chat', 'chat-dpo']);
+  });
+
+  it('merge LoRA into a fully fine-tuned model in S3, and refuse a job that is missing', async () => {
+    const s3 = await startS3Server();
+    try {
+      env = { ...env, ...s3.env };
+      const common = [...short, '.prompts=[]', `checkpoint={directory: "${s3.url}"}`];
+      const full = await run('chat.yaml', ...common, '.lora=null', 'metadata.name=full');
+      const adapted = await run('chat.yaml', ...common, '.model=job:full', 'workers.replicas=2');
+      assertClose(adapted.first.loss, full.last.loss);
+      const evaluated = await run('chat.yaml', ...evaluation, '.prompts=[]', `.model=${s3.url}/models/default/chat`);
+      assertClose(evaluated.last.loss, adapted.last.loss);
+
+      const { stdout } = await hayate('export', `${s3.url}/models/default/chat`, '--merge');
+      assert.match(stdout, /merged model after 2 steps/);
+      assert.equal(JSON.parse(read('chat/config.json')).dtype, 'bfloat16');
+      assert.match(read('chat/README.md'), /base_model: "HuggingFaceTB\/SmolLM2-135M-Instruct"/);
+      const missing = hayate('run', 'chat.yaml', ...setFlags([...common, '.model=job:other']));
+      await assert.rejects(missing, { stdout: /job:other: no earlier job other of namespace default/ });
+    } finally {
+      await s3.close();
+    }
+  });
+});
+
+describe('SFT and then DPO of SmolLM2 @long', function () {
+  this.timeout(3_600_000);
+  useExamples();
+
+  it('starts at ln 2, and has the reward margin of its adapter in bfloat16', async () => {
+    await run('chat.yaml');
+    const { first, last } = await run('chat-dpo.yaml');
+    await hayate('export', 'chat-dpo', '--merge');
+    const models = path.join(directory, checkpoints, 'models/default');
+    const request = {
+      data: path.join(directory, 'preferences.jsonl'),
+      reference: `${models}/chat`,
+      adapter: `${models}/chat-dpo`,
+      merged: path.join(directory, 'chat-dpo'),
+    };
+    const script = path.join(import.meta.dirname, 'reference.py');
+    const stdout = execFileSync(transformersPython(), [script, 'margins'], { input: JSON.stringify(request) });
+    const { adapter, merged } = JSON.parse(String(stdout).trimEnd().split('\n').at(-1)!);
+    console.log(`      loss from ${first.loss} to ${last.loss}; margin ${adapter}, and ${merged} after merging`);
+    assertClose(first.loss, Math.LN2);
+    assert.equal(JSON.parse(read('chat-dpo/config.json')).dtype, 'bfloat16');
+    assert.ok(adapter > 0 && Math.abs(merged / adapter - 1) < 0.1);
+  });
+});
