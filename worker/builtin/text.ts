@@ -91,10 +91,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
     const maxLength =
       parameters.sequenceLength ?? (await withinContext(isText ? maxTextLength : maxRowLength, parameters));
-    const needed = Math.min(
-      maxLength,
-      Math.max(...sources.map(({ corpus }) => lengthFor(corpus))),
-    );
+    const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => lengthFor(corpus))));
     const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
     const labels = [...new Set(data.flatMap(({ corpus }) => corpus.labels))];

@@ -71,8 +71,18 @@ const rules = {
   validationFiles: { what: 'the digest of the validation files', ...validation },
   validationInputs: { what: 'the digest of the validation inputs', ...validation },
   validationTargets: { what: 'the digest of the validation targets', ...validation },
-  weights: { what: 'the digest of the weight names and shapes', change: 'the names or shapes of the weights have changed', setting: model, onResume: { refuse: 'ModelChanged' } },
-  layers: { what: "the digest of the layers' options", change: "the layers' options have changed", setting: model, onResume: settings },
+  weights: {
+    what: 'the digest of the weight names and shapes',
+    change: 'the names or shapes of the weights have changed',
+    setting: model,
+    onResume: { refuse: 'ModelChanged' },
+  },
+  layers: {
+    what: "the digest of the layers' options",
+    change: "the layers' options have changed",
+    setting: model,
+    onResume: settings,
+  },
   optimizerState: {
     what: "the optimizer's state",
     setting: "the program's optimizer",
@@ -138,6 +148,8 @@ export interface Resumption {
   /** Why the best validation result no longer counts, if it does not. */
   bestReset?: string;
   decayShift: number;
+  /** Set to the reason of the warning that the training data or the program has changed, as for a new stage. */
+  newStageWarning?: Warning['reason'];
 }
 
 /** Decides whether and how the job `now` continues from a state of the job `before`. */
@@ -172,7 +184,9 @@ export function planResume(
   }
 
   const warnedOf = (reason: string) => [
-    ...new Set(changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map(({ text }) => text)),
+    ...new Set(
+      changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map(({ text }) => text),
+    ),
   ];
   const isChanged = (set: Pick<Rule, 'change'>) => changes.some(({ change }) => change === set.change);
   // Version 0.3 had no rule that keeps equal rows together.
@@ -192,11 +206,7 @@ export function planResume(
   return {
     ...(refusal && { refusal }),
     warnings: [
-      ...warning(
-        'DatasetChanged',
-        dataChanges,
-        isRepeating ? 'The current epoch may repeat or miss samples' : '',
-      ),
+      ...warning('DatasetChanged', dataChanges, isRepeating ? 'The current epoch may repeat or miss samples' : ''),
       ...warning(
         'SettingsChanged',
         [...program, ...otherParameters, ...warnedOf('SettingsChanged'), ...decay.changes],
@@ -205,6 +215,8 @@ export function planResume(
     ],
     ...(bestReset !== undefined && { bestReset }),
     decayShift: decay.shift,
+    ...(isChanged(training) && !isSplitAnew && { newStageWarning: 'DatasetChanged' }),
+    ...(files.length > 0 && { newStageWarning: 'SettingsChanged' }),
   };
 }
 
@@ -255,9 +267,16 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
 }
 
 /** A parameter can change what no aspect covers, such as the augmentation or a custom loss. */
-export function parameterChanges({ parameters }: JobIdentity, now: JobIdentity, except: readonly unknown[] = []): string[] {
+export function parameterChanges(
+  { parameters }: JobIdentity,
+  now: JobIdentity,
+  except: readonly unknown[] = [],
+): string[] {
   return Object.keys({ ...parameters, ...now.parameters })
-    .filter((name) => name !== 'gradientAccumulationSteps' && !except.includes(name) && parameters[name] !== now.parameters[name])
+    .filter(
+      (name) =>
+        name !== 'gradientAccumulationSteps' && !except.includes(name) && parameters[name] !== now.parameters[name],
+    )
     .map((name) => `training.parameters.${name} has changed`);
 }
 

@@ -3,6 +3,7 @@
 reference.py train     the validation loss of TRL's SFTTrainer before and after training with the same recipe
 reference.py evaluate  the loss of transformers on the answers of some chats, and the imbalance of its experts
 reference.py generate  the prompt tokens and the greedy answers of transformers
+reference.py margins   DPO's mean reward margin of an adapter, and of its merged export
 """
 
 import json
@@ -99,5 +100,28 @@ def generate(folder, prompts):
     return [answer(prompt) for prompt in prompts]
 
 
+@torch.no_grad()
+def margins(data, reference, adapter, merged):
+    tokenizer = transformers.AutoTokenizer.from_pretrained(merged)
+    pairs = [json.loads(line) for line in open(data)]
+
+    def mean_gap(folder):
+        model = load(folder)[0]
+
+        def log_probability(prompt, answer):
+            start = len(tokenizer.apply_chat_template(prompt, add_generation_prompt=True)["input_ids"])
+            ids = torch.tensor(tokenizer.apply_chat_template(prompt + answer)["input_ids"])
+            logits = model(ids[None]).logits[0, start - 1 : -1]
+            return -torch.nn.functional.cross_entropy(logits, ids[start:], reduction="sum").item()
+
+        gaps = [log_probability(p["prompt"], p["chosen"]) - log_probability(p["prompt"], p["rejected"]) for p in pairs]
+        return sum(gaps) / len(gaps)
+
+    beta = 0.1
+    before = mean_gap(reference)
+    return {"adapter": beta * (mean_gap(adapter) - before), "merged": beta * (mean_gap(merged) - before)}
+
+
 if __name__ == "__main__":
-    print(json.dumps({"train": train, "evaluate": evaluate, "generate": generate}[sys.argv[1]](**json.load(sys.stdin))))
+    commands = {"train": train, "evaluate": evaluate, "generate": generate, "margins": margins}
+    print(json.dumps(commands[sys.argv[1]](**json.load(sys.stdin))))

@@ -73,7 +73,10 @@ describe('stages of a tiny model @e2e', function () {
     assertClose(dpo.first.loss, Math.LN2);
     assert.ok(dpo.last.rewardMargin > 0);
     const adapter = JSON.parse(read(`${checkpoints}/models/default/chat-dpo/adapter_config.json`));
-    assert.deepEqual([adapter.base_model_name_or_path, adapter.revision], ['HuggingFaceTB/SmolLM2-135M-Instruct', commit]);
+    assert.deepEqual(
+      [adapter.base_model_name_or_path, adapter.revision],
+      ['HuggingFaceTB/SmolLM2-135M-Instruct', commit],
+    );
     const published = ['README.md', 'index.html'].map((file) => read(`${checkpoints}/models/default/chat-dpo/${file}`));
     assert.match(published[0]!, /initial adapter \| the model of job chat.*preferences\.jsonl/s);
     assert.ok(!published.join().includes(directory));
@@ -81,8 +84,23 @@ describe('stages of a tiny model @e2e', function () {
     const evaluated = await run('chat.yaml', ...evaluation, '.model=job:chat', '.prompts=[what, who]');
     assertClose(evaluated.last.loss, sft.last.loss);
     assert.equal(evaluated.finished.completions.length, 2);
-    assert.deepEqual(filesOfChat().filter((file) => files.includes(file)), files);
-    assert.deepEqual(readdirSync(path.join(directory, checkpoints, 'models/default')), ['chat', 'chat-dpo']);
+    const resumed = await run(
+      'chat.yaml',
+      ...short,
+      'training.steps=3',
+      '.prompts=[]',
+      '.addedTokens=[captain]',
+      'metadata.name=more',
+      'checkpoint.resumeFrom=chat',
+      '.data=[{path: ./chats.jsonl, maxRows: 20}]',
+    );
+    const warning = /training data has changed.*Steps left: 1 of 3.*set model: job:chat/;
+    assert.match(resumed.finished.warnings.map(({ message }: { message: string }) => message).join(), warning);
+    assert.deepEqual(
+      filesOfChat().filter((file) => files.includes(file)),
+      files,
+    );
+    assert.deepEqual(readdirSync(path.join(directory, checkpoints, 'models/default')), ['chat', 'chat-dpo', 'more']);
   });
 
   it('merge LoRA into a fully fine-tuned model in S3, and refuse a job that is missing', async () => {

@@ -130,7 +130,11 @@ export async function rendezvous(
   const initialWeights = isRestored || (isEmpty && !hasShardedWeights(layout)) ? undefined : await initialize();
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   const { outcome, unusable, otherJob } = newest;
-  const { state: local, history, warnings: raised } = resume(context, newest, identityAt(newest.state));
+  const {
+    state: local,
+    history,
+    warnings: raised,
+  } = resume(context, newest, identityAt(newest.state), steps(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) context.log.warn(message);

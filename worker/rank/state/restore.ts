@@ -73,7 +73,11 @@ export async function restore(context: Context, requirements: Requirements, iden
     const beyond = passedOver.find(({ isBeyondEnd }) => isBeyondEnd);
     if (beyond !== undefined) {
       const problem = `${path.basename(beyond.file)}: ${beyond.reason}`;
-      throw refusal({ reason: 'CheckpointBeyondEnd', problem, undo: 'more training.steps or training.epochs' }, job);
+      throw refusal(
+        { reason: 'CheckpointBeyondEnd', problem, undo: 'more training.steps or training.epochs' },
+        job,
+        newStageAdvice(config, job),
+      );
     }
     if (newest !== undefined) checkResumable(context, newest, identity, job);
   }
@@ -100,21 +104,25 @@ export function checkResumable(
   if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
     const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
     const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
-    throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job);
+    throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job, newStageAdvice(config, job));
   }
-  if (refused !== undefined) throw refusal(refused, job);
+  if (refused === undefined) return;
+  throw refusal(refused, job, refused.reason === 'ProgramChanged' ? newStageAdvice(config, job) : undefined);
 }
 
 /** The failure is permanent, so the message explains how a new job can resume. */
 function refusal(
   { reason, problem, undo }: { reason: string; problem: string; undo: string },
   job: string,
+  alternative?: string,
 ): WorkerError {
   const again = `delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
-  return configurationError({
-    reason,
-    message: `${problem}. To resume, ${again}; to start from scratch, omit resumeFrom`,
-  });
+  const choices = [
+    `To resume, ${again}`,
+    'to start from scratch, omit resumeFrom',
+    ...(alternative === undefined ? [] : [alternative]),
+  ];
+  return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
 }
 
 /** The result of a run that finished with these weights. It stays valid if the program is edited later. */
@@ -214,13 +222,29 @@ export function withDuration(identity: JobIdentity, start: TrainingState, steps:
   return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup } };
 }
 
-/** Applies {@link planResume} to a state that it does not refuse, and reports the progress that is lost. */
-export function resume({ config }: Pick<Context, 'config'>, restored: Restored, identity: JobIdentity): Resumed {
+/**
+ * Applies {@link planResume} to a state that it does not refuse, and reports the progress that is lost.
+ * @param steps the last step of this job
+ */
+export function resume(
+  { config }: Pick<Context, 'config'>,
+  restored: Restored,
+  identity: JobIdentity,
+  steps: number,
+): Resumed {
   let { state, history } = restored;
   if (restored.outcome !== undefined) return { state, history, warnings: [] };
   const lost = lostSteps(config, restored);
   if (restored.identity === undefined) return { state, history, warnings: lost };
-  const { warnings, bestReset, decayShift } = planResume(restored.identity, identity, state, true);
+  const { bestReset, decayShift, newStageWarning, ...planned } = planResume(restored.identity, identity, state, true);
+  const advice = newStageAdvice(
+    config,
+    restored.otherJob === undefined ? config.job.name : config.checkpoint.resumeFrom!,
+  );
+  const left = `Steps left: ${Math.max(0, steps - state.step)} of ${steps}, with the old optimizer state; ${advice}`;
+  const warnings = planned.warnings.map((warning) =>
+    warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
+  );
   state = { ...state, decayShift: decayShift === 0 ? undefined : decayShift };
   const { earlyStopping } = state;
   if (bestReset !== undefined && earlyStopping !== undefined) {
@@ -231,6 +255,14 @@ export function resume({ config }: Pick<Context, 'config'>, restored: Restored, 
     history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
   }
   return { state, history, warnings: [...lost, ...warnings] };
+}
+
+/** A resume continues the counters, the schedule and DPO's reference, which a second stage must not. */
+function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string): string {
+  const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
+  const source = isS3(job) ? job : `job:${job}`;
+  const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${source}' in the program`;
+  return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }
 
 /** Repeating the steps since the last checkpoint is normal, and shown in the job's goodput. */

@@ -339,7 +339,9 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   // A job that only evaluates has neither a model to export nor a report with its completions.
   if (totalSteps === 0) {
     const all = completions.flatMap(({ samples }) => samples);
-    return all.length === 0 ? {} : { completions: all.map(({ prompt, completion }) => ({ prompt: cut(prompt), completion })) };
+    return all.length === 0
+      ? {}
+      : { completions: all.map(({ prompt, completion }) => ({ prompt: cut(prompt), completion })) };
   }
   const [after] = completions.findLast(({ step }) => step > 0)?.samples ?? [];
   const before = completions.find(({ step }) => step === 0)?.samples.find(({ prompt }) => prompt === after?.prompt);
