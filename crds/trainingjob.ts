@@ -42,7 +42,7 @@ const trainingFields = z.object({
     .min(1)
     .max(1_048_576)
     .describe(
-      'Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.',
+      'Samples per step across all ranks. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.',
     ),
   steps: z
     .int32()
@@ -153,10 +153,10 @@ export const trainingJobSpec = withRules(
     holds: (s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template),
   },
   {
-    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0',
-    message: 'training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker',
+    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker',
+    message: 'training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker',
     fieldPath: '.training.globalBatchSize',
-    holds: (s) => s.training.globalBatchSize % worldSizeOf(s.workers) === 0,
+    holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers),
     reads: z.looseObject({
       workers: z.looseObject({
         replicas: workers.shape.replicas,

@@ -16,6 +16,7 @@ export const warningConditions = {
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
+  PaddedIterator: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',

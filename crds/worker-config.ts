@@ -42,6 +42,8 @@ export const workerConfig = z.strictObject({
   rank: z.int().min(0),
   /** Total number of processes across all workers. */
   worldSize: z.int().min(1),
+  /** The world size that the job's spec asks for. Set while an elastic job runs with fewer workers. */
+  maxWorldSize: z.int().min(1).optional(),
   processesPerWorker: z.int().min(1).default(1),
   peers: z.union([z.string().min(3), z.array(z.string().min(3)).min(1)]),
   /** With `gpu`, the worker must not fall back to the CPU. */
@@ -133,9 +135,9 @@ function crossFieldProblems(config: WorkerConfig): string[] {
   if (duplicate !== undefined) {
     problems.push(`peers: ${duplicate} is the address of several workers; an address pattern must contain {worker}`);
   }
-  if (config.training.globalBatchSize % config.worldSize !== 0) {
+  if (config.training.globalBatchSize < config.worldSize) {
     problems.push(
-      `training.globalBatchSize: ${config.training.globalBatchSize} is not a multiple of worldSize ${config.worldSize}`,
+      `training.globalBatchSize: ${config.training.globalBatchSize} is below worldSize ${config.worldSize}`,
     );
   }
   if (config.training.precision === 'TF32' && config.device !== 'gpu') {

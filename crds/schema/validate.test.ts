@@ -57,7 +57,7 @@ describe('validateTrainingJob', () => {
   it('reports all problems at once, including cross-field ones', () => {
     const spec = {
       workers: { replicas: 3, replica: 4 },
-      training: { program: {}, globalBatchSize: 256, steps: -1, precision: 'TF32' },
+      training: { program: {}, globalBatchSize: 2, steps: -1, precision: 'TF32' },
       communication: { order: 'Random' },
     };
     const fields = problemsOf({ apiVersion: 'hayate.dev/v1', kind: 'TrainingJob', metadata: { name: 'J' }, spec }).map(

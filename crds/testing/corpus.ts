@@ -96,6 +96,7 @@ export const validSamples: readonly Sample[] = [
     what: 'null for optional fields',
     manifest: spec({ cleanup: { ttlSecondsAfterFinished: null }, workers: { template: { spec: null } } }),
   },
+  { what: 'a batch size that the ranks do not divide', manifest: spec({ workers: { replicas: 3 } }) },
   { what: 'one worker', manifest: spec({ workers: { replicas: 1 }, training: { globalBatchSize: 1 } }) },
   {
     what: 'pod fields that are not in the schema',
@@ -203,13 +204,13 @@ export const invalidSamples: readonly Sample[] = [
     field: 'spec.training.steps',
   },
   {
-    what: 'a batch size not divisible by replicas',
-    manifest: spec({ workers: { replicas: 3 } }),
+    what: 'a batch size below replicas',
+    manifest: spec({ workers: { replicas: 65 } }),
     field: 'spec.training.globalBatchSize',
   },
   {
-    what: 'a batch size divisible by replicas but not by the world size',
-    manifest: spec({ workers: { processesPerWorker: 3 } }),
+    what: 'a batch size above replicas but below the world size',
+    manifest: spec({ workers: { processesPerWorker: 33 } }),
     field: 'spec.training.globalBatchSize',
   },
   {

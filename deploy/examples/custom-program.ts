@@ -14,8 +14,8 @@ export default defineTraining({
     }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: ({ learningRate }) => ({ kind: 'momentum', learningRate, momentum: 0.9 }),
-  *data({ rank, worldSize, batchSize, startSample }) {
-    for (let at = startSample; ; at += worldSize * batchSize) yield moons(at + rank * batchSize, batchSize);
+  *data({ rank, batchSize, globalBatchSize, startSample }) {
+    for (let at = startSample; ; at += globalBatchSize) yield moons(at + rank * batchSize, batchSize);
   },
   validation: { data: () => [moons(1_000_000, 1000)], metrics: ['accuracy'] },
 });

@@ -36,9 +36,9 @@ export default defineTraining({
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adam', learningRate: 0.01 }),
-  *data({ parameters: { first }, rank, worldSize, batchSize, startSample }) {
+  *data({ parameters: { first }, rank, batchSize, globalBatchSize, startSample }) {
     const { training } = fiveDigits(first);
-    for (let at = startSample; ; at += worldSize * batchSize) yield training(at + rank * batchSize, batchSize);
+    for (let at = startSample; ; at += globalBatchSize) yield training(at + rank * batchSize, batchSize);
   },
   validation: {
     data: ({ parameters: { first } }) => [fiveDigits(first).validationData(0, 400)],

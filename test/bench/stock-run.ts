@@ -27,6 +27,7 @@ export async function runStock({ program, parameters, batchSize, seed, steps }: 
   const minimizer = stockOptimizer(program.optimizer(parameters));
   const variables = model.trainableWeights.map((weight) => (weight as unknown as { val: Variable }).val);
   const batches = openBatches(program, {
+    globalBatchSize: batchSize,
     parameters,
     rank: 0,
     worldSize: 1,

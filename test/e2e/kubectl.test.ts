@@ -159,9 +159,9 @@ describe('the walk-through with kubectl @cluster', () => {
       await refused(
         'apply',
         '-f',
-        manifest('odd', { training: { program: { builtin: 'mnist' }, globalBatchSize: 65, steps: 1 } }),
+        manifest('tiny', { training: { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 } }),
       ),
-      /training\.globalBatchSize must be a multiple of workers\.replicas/,
+      /training\.globalBatchSize must be at least workers\.replicas/,
     );
     assert.match(await refused('apply', '-f', manifest('typo', { wrokers: {} })), /unknown field "spec\.wrokers"/);
     assert.match(await refused('get', 'tj', 'nobody'), /trainingjobs\.hayate\.dev "nobody" not found/);

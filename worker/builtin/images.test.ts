@@ -106,6 +106,7 @@ describe('built-in image programs @integration', () => {
         withTf({
           parameters,
           rank,
+          globalBatchSize: worldSize * batchSize,
           worldSize,
           batchSize,
           seed: 3,

@@ -11,6 +11,7 @@ function batches(rank: number, worldSize: number, batchSize: number, startStep: 
   for (const batch of mnist.data({
     ...context,
     rank,
+    globalBatchSize: worldSize * batchSize,
     worldSize,
     batchSize,
     startStep,

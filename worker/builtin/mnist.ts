@@ -31,7 +31,7 @@ export default defineTraining({
     const size = allDigits().count - validationSize;
     // Each epoch drops its last, incomplete batch.
     return Object.assign(trainingBatches(context), {
-      numSamples: size - (size % (context.batchSize * context.worldSize)),
+      numSamples: size - (size % context.globalBatchSize),
     });
   },
   validation: {
@@ -47,25 +47,24 @@ export default defineTraining({
 
 function* trainingBatches({
   rank,
-  worldSize,
   batchSize,
+  globalBatchSize,
   seed,
   startStep,
   startSample,
 }: DataContext<unknown>): Generator<Batch> {
   const digits = allDigits();
   const training = permutation(digits.count, 0).subarray(validationSize);
-  const globalBatch = batchSize * worldSize;
-  const stepsPerEpoch = Math.floor(training.length / globalBatch);
+  const stepsPerEpoch = Math.floor(training.length / globalBatchSize);
   if (stepsPerEpoch === 0) throw new Error(`globalBatchSize exceeds the ${training.length} training digits; lower it`);
-  const epochSamples = stepsPerEpoch * globalBatch;
+  const epochSamples = stepsPerEpoch * globalBatchSize;
   let shuffled = { epoch: -1, order: new Uint32Array() };
   const digitAt = (position: number) => {
     const epoch = Math.floor(position / epochSamples);
     if (epoch !== shuffled.epoch) shuffled = { epoch, order: permutation(training.length, seed, epoch) };
     return training[shuffled.order[position % epochSamples] as number] as number;
   };
-  for (let step = startStep, first = startSample + rank * batchSize; ; step++, first += globalBatch) {
+  for (let step = startStep, first = startSample + rank * batchSize; ; step++, first += globalBatchSize) {
     const chosen = Array.from({ length: batchSize }, (_, i) => digitAt(first + i));
     yield pick(digits, chosen, (i) => shiftOf(generator(seed, step, rank * batchSize + i)));
   }

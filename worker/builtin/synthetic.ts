@@ -40,9 +40,9 @@ const distinct = 61;
  * batch. Batches are views of one array, so benchmarks do not measure data loading.
  */
 export function* syntheticImages(context: ImageContext): Generator<Batch> {
-  const { rank, worldSize, batchSize, seed, startSample } = context;
+  const { rank, batchSize, globalBatchSize, seed, startSample } = context;
   const { x, y, pixels } = ring(context);
-  for (let position = startSample + rank * batchSize; ; position += worldSize * batchSize) {
+  for (let position = startSample + rank * batchSize; ; position += globalBatchSize) {
     const first = (position + seed) % distinct;
     yield { x: x.subarray(first * pixels, (first + batchSize) * pixels), y: y.subarray(first, first + batchSize) };
   }

@@ -152,6 +152,9 @@ export interface Resumption {
   newStageWarning?: Warning['reason'];
 }
 
+const reshardedIterator =
+  "the number of ranks has changed, and the program's own iterator must continue from startSample";
+
 /** Decides whether and how the job `now` continues from a state of the job `before`. */
 export function planResume(
   before: JobIdentity,
@@ -160,6 +163,7 @@ export function planResume(
   acceptsChangedProgram: boolean,
 ): Resumption {
   const changes = changedAspects(before, now);
+  const isResharded = isOwnIteratorResharded(before, now);
   const files = programChanges(before, now);
   const parameters = parameterChanges(before, now);
   const decay = continueDecay(before, now, state);
@@ -206,7 +210,11 @@ export function planResume(
   return {
     ...(refusal && { refusal }),
     warnings: [
-      ...warning('DatasetChanged', dataChanges, isRepeating ? 'The current epoch may repeat or miss samples' : ''),
+      ...warning(
+        'DatasetChanged',
+        isResharded ? [...dataChanges, reshardedIterator] : dataChanges,
+        isRepeating || isResharded ? 'The current epoch may repeat or miss samples' : '',
+      ),
       ...warning(
         'SettingsChanged',
         [...program, ...otherParameters, ...warnedOf('SettingsChanged'), ...decay.changes],
@@ -250,6 +258,15 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   return allRules
     .filter(([aspect]) => differs(aspect) && !ignored.has(aspect))
     .map(([aspect, rule]) => ({ ...rule, aspect, text: textOf(aspect, rule) }));
+}
+
+/** Only an iterator has a first batch. Those of the built-in programs do not depend on the ranks. */
+function isOwnIteratorResharded(
+  { schedule: was }: JobIdentity,
+  { schedule: is, aspects, builtin }: JobIdentity,
+): boolean {
+  const isResized = was.globalBatchSize === is.globalBatchSize && was.batchSize !== is.batchSize;
+  return isResized && builtin === '' && Boolean(aspects['firstBatch']);
 }
 
 function programChanges(before: JobIdentity, now: JobIdentity): string[] {

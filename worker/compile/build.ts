@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
@@ -45,6 +46,8 @@ export interface BuildRequest extends PlannerOptions {
   parameters: unknown;
   /** Samples per rank and step. */
   batchSize: number;
+  /** See {@link CaptureRequest.paddingSamples}. */
+  paddingSamples?: number;
   seed: number;
   engine: Engine;
   /** By default, the program's data is read on the calling thread. */
@@ -63,7 +66,7 @@ export function buildOptionsOf(
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
   return {
-    batchSize: training.globalBatchSize / ranks.worldSize,
+    ...splitBatch(training.globalBatchSize, ranks.worldSize),
     seed: training.seed,
     recycling: memory.recycling,
     sharding: memory.sharding,
@@ -74,6 +77,11 @@ export function buildOptionsOf(
     ranks,
     pod,
   };
+}
+
+/** The samples of a step of `worldSize` ranks. `hayate plan` also times the padded step of one rank alone. */
+export function globalBatchSizeOf({ batchSize, paddingSamples = 0 }: BuildRequest, worldSize: number): number {
+  return Math.max(batchSize, batchSize * worldSize - paddingSamples);
 }
 
 /** A compiled training program. */
@@ -121,7 +129,8 @@ export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'count
 export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
   const { engine, program, parameters, batchSize, seed, rank = 0, ranks } = request;
   const worldSize = ranks?.worldSize ?? 1;
-  const context = { parameters, rank, worldSize, batchSize, seed, startStep: 0, startSample: 0 };
+  const globalBatchSize = globalBatchSizeOf(request, worldSize);
+  const context = { parameters, rank, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 };
   const data = request.data ?? (await ProgramData.open(program, context));
   checkEpochs(program.validation ?? {}, data.samples);
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));

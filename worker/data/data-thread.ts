@@ -25,6 +25,7 @@ export interface DataTimeouts {
 export class DataThread implements DataSource {
   example: Example | undefined;
   samples: number | undefined;
+  isSharded = false;
   readonly #thread: Worker;
   readonly #rank: number;
   readonly #timeouts: DataTimeouts;
@@ -147,6 +148,7 @@ export class DataThread implements DataSource {
     }
     this.example = message.example;
     this.samples = message.samples;
+    this.isSharded = message.isSharded;
     this.#opened.resolve(this);
   }
 

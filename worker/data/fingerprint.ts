@@ -33,6 +33,8 @@ export interface DataFingerprint {
   tokenizer: string;
   /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */
   randomnessProblem: string | undefined;
+  /** Set if the program's own iterator has to allow for padding. */
+  paddingProblem?: string | undefined;
   /** Of the text datasets. They are reported, and not compared. */
   summaries: readonly DataSummary[];
 }

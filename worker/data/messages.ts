@@ -14,7 +14,7 @@ export interface OpenRequest {
   directory: string;
   /** The unparsed parameters from the manifest. */
   rawParameters: Readonly<Record<string, unknown>>;
-  context: Omit<DataContext<unknown>, 'tf' | 'parameters'>;
+  context: Omit<DataContext<unknown>, 'tf' | 'parameters' | 'globalBatchSize'> & Pick<DataShard, 'globalBatchSize'>;
 }
 
 /** Compute thread → data thread: fill `queue` with batches. */
@@ -24,7 +24,7 @@ export type ToData =
 
 /** Data thread → compute thread. `failed` is sent before the queue is marked as failed. */
 export type FromData =
-  | { kind: 'opened'; example: Example | undefined; samples: number | undefined }
+  | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
   /** The response to a message `'fingerprint'`. */
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
   | { kind: 'tokenizing'; rows: number }

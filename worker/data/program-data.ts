@@ -1,15 +1,7 @@
 import { generator } from '../engine/random.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
-import type {
-  Batch,
-  DataContext,
-  Dataset,
-  DatasetInfo,
-  IndexedDataset,
-  TfDataset,
-  TrainingProgram,
-} from '../program/define.ts';
+import type { Batch, Dataset, DatasetInfo, IndexedDataset, TfDataset, TrainingProgram } from '../program/define.ts';
 import { asProgramError, callProgram, ProgramError, textOf } from '../program/program-error.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
@@ -33,10 +25,9 @@ import {
   shuffledIndices,
 } from './samples.ts';
 import { createScope, type DataScope, type DataSummary, maxSources, withScope } from './scope.ts';
-import { ShardedDataset } from './shards/sharded-dataset.ts';
-import type { DataShard, DataSource, StepRange } from './source.ts';
+import { type ShardedBatch, ShardedDataset } from './shards/sharded-dataset.ts';
+import { type Context, type DataShard, type DataSource, dataContextOf, type StepRange } from './source.ts';
 
-type Context = Omit<DataContext<unknown>, 'tf'>;
 type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 
 /** Limits of the shuffle buffer, in samples and in bytes. */
@@ -49,6 +40,8 @@ const repeatedSamples =
   'data and validation.data begin with the same samples, because Math.random gives both the same numbers; validation then measures training samples, so create one dataset and split it with randomSplit';
 const seededStream =
   'data calls Math.random, which gives the same numbers on all ranks until data returns; make sure that its batches depend on rank, and derive random numbers from seed';
+const paddedStream =
+  'the ranks do not divide training.globalBatchSize, so the last samples that data yields for a step are masked; make sure that its iterator advances by globalBatchSize per step, or return an indexed dataset';
 
 interface ReadOptions {
   warn?: (message: string) => void;
@@ -125,6 +118,10 @@ export class ProgramData implements DataSource {
     return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, first.value ?? undefined, batches);
   }
 
+  get isSharded(): boolean {
+    return this.#dataset instanceof ShardedDataset;
+  }
+
   /** Of the first text datasets that have been opened. A job's status has room for a line per source and split. */
   get summaries(): DataSummary[] {
     const all = [...this.#scope.summaries.values()];
@@ -150,6 +147,8 @@ export class ProgramData implements DataSource {
       else if (isCallRandom && validation?.isCallRandom && (await this.#beginsLikeValidation()))
         randomnessProblem = repeatedSamples;
       else if (isStream && isCallRandom && this.#context.worldSize > 1) randomnessProblem = seededStream;
+      const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = this.#context;
+      const isPadded = globalBatchSize < worldSize * batchSize;
       return {
         // Each rank may open other files for its stream.
         training: {
@@ -164,6 +163,7 @@ export class ProgramData implements DataSource {
         split: takeInputs('split'),
         tokenizer: takeInputs('tokenizer'),
         randomnessProblem,
+        ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
       };
     });
@@ -236,7 +236,7 @@ export class ProgramData implements DataSource {
     }
     if (isIndexed(this.#dataset)) {
       this.#opened = undefined;
-      const endless: Generator<BatchIndices> =
+      const endless: Generator<BatchIndices | ShardedBatch> =
         this.#dataset instanceof ShardedDataset
           ? this.#dataset.trainingBatches(shard)
           : shuffledIndices(this.#dataset.numSamples, shard);
@@ -274,10 +274,10 @@ export class ProgramData implements DataSource {
       checkSameEncoding({ ...this.#info, ...(this.#scope.classes && { classes: this.#scope.classes }) }, infoOf(data));
       if (isMapStyle(data)) {
         checkMapStyle(part, data);
-        const order =
-          data instanceof ShardedDataset ? data.validationBatches(shard) : sequentialIndices(data.numSamples, shard);
+        const inOrder = sequentialIndices(data.numSamples, shard);
+        const order = data instanceof ShardedDataset ? data.validationBatches(shard) : inOrder;
         if (isIndexed(data)) return yield* prefetchBatches(this.#pool, data, { part, specs, seed, batchSize }, order);
-        for (const { first, indices } of order) {
+        for (const { first, indices } of inOrder) {
           const samples = indices.length;
           const which = `the validation batch starting at sample ${first}`;
           yield { samples, feeds: feedsOf(specsForBatchSize(specs, samples), gather(data, indices), which) };
@@ -343,7 +343,7 @@ function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): 
 
 async function callData(program: TrainingProgram, context: Context) {
   try {
-    return await withMathRandom(context.seed, 'data', () => program.data(withTf(context)));
+    return await withMathRandom(context.seed, 'data', () => program.data(dataContextOf(context)));
   } catch (error) {
     throw asProgramError('data', error);
   }

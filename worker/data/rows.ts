@@ -4,6 +4,7 @@ import type { Batch } from '../program/define.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { type FeedSpec, feedsOf } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
+import type { DataShard } from './source.ts';
 
 /** The tensors of one sample, in the order of a graph's feeds. */
 type Row = readonly HostData[];
@@ -92,19 +93,21 @@ export async function* repeated(
 
 /**
  * Shards samples into one rank's batches. Each global batch is split into consecutive blocks of `batchSize` in rank
- * order. The last batch may be smaller.
+ * order, and padded with its last sample. The last batch may be smaller.
  */
 export async function* batchesOfRows(
   rows: AsyncIterable<Row>,
   specs: readonly FeedSpec[],
-  { rank, worldSize, batchSize }: { rank: number; worldSize: number; batchSize: number },
+  { rank, worldSize, batchSize, globalBatchSize = worldSize * batchSize }: Omit<DataShard, 'seed'>,
 ): AsyncGenerator<PreparedBatch, void, undefined> {
   const feeds = emptyFeeds(specs, batchSize);
+  const put = (row: Row, place: number) => row.forEach((data, at) => feeds[at]?.set(data, place * data.length));
   let position = -rank * batchSize;
   for await (const row of rows) {
-    if (position >= 0 && position < batchSize) row.forEach((data, at) => feeds[at]?.set(data, position * data.length));
+    if (position >= 0 && position < batchSize) put(row, position);
     position += 1;
-    if (position === (worldSize - rank) * batchSize) {
+    if (position === globalBatchSize - rank * batchSize) {
+      for (let place = Math.max(0, position); place < batchSize; place++) put(row, place);
       yield { samples: batchSize, feeds };
       position = -rank * batchSize;
     }

@@ -29,7 +29,7 @@ export function datasetSize(data: Dataset): number | undefined {
 }
 
 type Shard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize'>;
-type ShuffledShard = Shard & Pick<DataContext<unknown>, 'seed' | 'startSample'>;
+type ShuffledShard = Shard & Pick<DataContext<unknown>, 'seed' | 'startSample'> & { globalBatchSize?: number };
 
 export interface BatchIndices {
   /** Position of the batch in the global sample stream. */
@@ -39,11 +39,11 @@ export interface BatchIndices {
 
 /**
  * A rank's training batches, indefinitely. Each epoch has every sample once, in an order derived from the seed. The
- * global stream depends on neither the world size nor the batch size.
+ * global stream depends on neither the world size nor the batch size. Padding repeats the last sample of its step.
  */
 export function* shuffledIndices(
   numSamples: number,
-  { rank, worldSize, batchSize, seed, startSample }: ShuffledShard,
+  { rank, worldSize, batchSize, globalBatchSize = worldSize * batchSize, seed, startSample }: ShuffledShard,
 ): Generator<BatchIndices, never, undefined> {
   let orderEpoch = -1;
   let order = new Uint32Array();
@@ -53,8 +53,11 @@ export function* shuffledIndices(
     orderEpoch = epoch;
     return order[position % numSamples] as number;
   };
-  for (let first = startSample + rank * batchSize; ; first += worldSize * batchSize)
-    yield { first, indices: Array.from({ length: batchSize }, (_, at) => sampleAt(first + at)) };
+  for (let start = startSample; ; start += globalBatchSize) {
+    const first = start + rank * batchSize;
+    const last = start + globalBatchSize - 1;
+    yield { first, indices: Array.from({ length: batchSize }, (_, at) => sampleAt(Math.min(first + at, last))) };
+  }
 }
 
 /** A rank's validation batches. The last one may be smaller. */

@@ -1,10 +1,23 @@
 import type { Example } from '../graph/example.ts';
 import type { DataContext } from '../program/define.ts';
+import { withTf } from '../program/with-tf.ts';
 import type { FeedSpec } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 
 /** Identifies a rank's shard of the data. */
-export type DataShard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'>;
+export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
+  /** Defaults to `worldSize` × `batchSize`. If it is less, the last places of a step repeat one of its samples. */
+  globalBatchSize?: number;
+  /** See `Counters.dataStreams`. */
+  dataStreams?: number | undefined;
+}
+
+export type Context = DataShard & Pick<DataContext<unknown>, 'parameters' | 'startStep' | 'startSample'>;
+
+/** The argument of a program's `data`. */
+export function dataContextOf(context: Context): DataContext<unknown> {
+  return withTf({ globalBatchSize: context.worldSize * context.batchSize, ...context });
+}
 
 /** The zero-based steps from `startStep` (inclusive) to `steps` (exclusive). */
 export interface StepRange {
@@ -20,6 +33,8 @@ export interface DataSource {
   readonly example: Example | undefined;
   /** Size of the training set, if the program declares it. */
   readonly samples: number | undefined;
+  /** Whether the training set is a `ShardedDataset`. */
+  readonly isSharded?: boolean;
   /** This rank's shard of each global batch. */
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncIterator<PreparedBatch, unknown>;
   /** This rank's shard of the validation set, in batches of `batchSize`. The last batch may be smaller. */

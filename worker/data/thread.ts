@@ -34,8 +34,8 @@ async function serveData(): Promise<void> {
       pool: { request, limits: loaderLimits(process.env, availableParallelism()) },
     },
   );
-  const { example, samples } = data;
-  post({ kind: 'opened', example: example && withoutInput(example), samples });
+  const { example, samples, isSharded } = data;
+  post({ kind: 'opened', example: example && withoutInput(example), samples, isSharded });
   port.on('message', (order: ToData | 'fingerprint') => {
     if (order === 'fingerprint')
       return void data.fingerprint().then((fingerprint) => post({ kind: 'fingerprint', fingerprint }), failed);

@@ -42,3 +42,25 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
     return batchSize > 1 && !hasScalar && [0, 1].every((axis) => shape[axis] === batchSize && isBroadcast(axis));
   });
 }
+
+/** Why masked padding would change the result of a training graph, or undefined if no reason is known. */
+export function paddingObstacle(graph: Graph, batchSize: number): string | undefined {
+  if (graph.variables.some(({ kind }) => kind === 'averaged'))
+    return 'the model keeps batch statistics, as batch normalization does';
+  if (hasNonlinearAggregate(graph)) return 'the loss is no mean over samples';
+  return comparesSamples(graph, batchSize) || mixesSamples(graph, batchSize)
+    ? 'samples depend on each other'
+    : undefined;
+}
+
+/** Whether the model reduces, scans or reverses an activation along the batch axis. */
+function mixesSamples(graph: Graph, batchSize: number): boolean {
+  const nodes = forwardNodes(graph).filter(({ isLoss }) => !isLoss);
+  const fromBatch = dependentsOf(nodes, batchFeeds(graph));
+  return nodes.some(({ kernel, inputs, attrs }) => {
+    if (!reductions.has(kernel) && !/^(Cum|Reverse)/.test(kernel)) return false;
+    const x = inputs['x'] as ValueId;
+    const axes = [attrs['axis'] ?? attrs['reductionIndices'] ?? attrs['dims'] ?? 0].flat();
+    return fromBatch.has(x) && shapeOf(graph, x)[0] === batchSize && axes.includes(0);
+  });
+}

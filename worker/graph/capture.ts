@@ -6,6 +6,8 @@ import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
 import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
+import { ConfigurationError } from '../program/program-error.ts';
+import { paddingObstacle } from './batch-dependence.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { fuse } from './fuse.ts';
@@ -28,6 +30,7 @@ import { withOutputMasks } from './loss/masks.ts';
 import { normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
+import { Padding } from './loss/padding.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputsOf, weightOrigins } from './model.ts';
@@ -65,19 +68,23 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
 }
 
 async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
-  return capture(request, (session) => {
+  const { batchSize, paddingSamples = 0 } = request;
+  let padding: Padding | undefined;
+  const captured = await capture(request, (session) => {
     const { recording, model, backend } = session;
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
+    if (paddingSamples > 0) padding = new Padding(recording, batchSize, paddingSamples);
+    const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
       const { predictions, masks, objective, routings } = predict(session, request, feeds, true);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
       const terms = [
-        ...lossTerms(objective, fed, { scores, masks }, fusedLoss),
-        ...loadBalancingTerms(routings, { objective, fed, batchSize: request.batchSize }),
+        ...lossTerms(objective, fed, { scores, masks, padding }, fusedLoss),
+        ...loadBalancingTerms(routings, { objective, fed, batchSize }, padding),
       ];
-      const normalized = normalizeLoss(recording, terms, feeds.list);
+      const normalized = normalizeLoss(recording, terms, inputs());
       rejectUntrackedWeights(recording);
       const loss = regularized(model, normalized.loss);
       return { ...normalized, objective, loss, isSingleMean: terms.length === 1 && loss === normalized.loss };
@@ -95,15 +102,25 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
       throw new GraphError('noGradient', 'the loss depends on no trainable weight of the model');
     }
     const { objective, scales, counts, isSingleMean } = run.result;
-    const graph = finish(recording, { variables, feeds: [...feeds.list, ...scales], loss, outputs: [] });
+    const graph = finish(recording, { variables, feeds: [...inputs(), ...scales], loss, outputs: [] });
     const countGraph =
-      counts && finish(recording, { variables: [], feeds: feeds.list, outputs: [recording.valueOf(counts)] });
+      counts && finish(recording, { variables: [], feeds: inputs(), outputs: [recording.valueOf(counts)] });
     const initial = variables.map(
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
     return { graph, initial, described: session.describe(variables), objective, countGraph, isSingleMean, notes };
   });
+  if (padding !== undefined) checkPadding(captured.graph, batchSize, padding);
+  return captured;
+}
+
+/** Throws ConfigurationError if the result would depend on the padding, or on how the samples are split. */
+function checkPadding(graph: Graph, batchSize: number, { hasUnaveragedLoss }: Padding): void {
+  const obstacle = hasUnaveragedLoss ? 'the loss is no mean over samples' : paddingObstacle(graph, batchSize);
+  if (obstacle === undefined) return;
+  const problem = `the ranks do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
+  throw new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
 }
 
 /** A graph that evaluates a model on one validation batch. */

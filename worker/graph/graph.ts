@@ -119,6 +119,11 @@ export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'lossScale';
 }
 
+/** `[batchSize]`, 1 for a sample and 0 for padding. See loss/padding.ts. */
+export interface SampleMaskFeed extends Pick<Feed, 'name' | 'value'> {
+  part: 'sampleMask';
+}
+
 /**
  * A serializable training or inference step, with nodes in topological order. `loss` is a scalar and is unset for
  * inference. `outputs` are read back to the host.
@@ -130,8 +135,8 @@ export interface Graph {
   constants: readonly Constant[];
   residents?: readonly Resident[];
   randomInputs: readonly RandomInput[];
-  /** Ordered x, y, sampleWeight, lossScale. */
-  feeds: readonly (Feed | LossScaleFeed)[];
+  /** Ordered x, y, sampleWeight, sampleMask, lossScale. */
+  feeds: readonly (Feed | SampleMaskFeed | LossScaleFeed)[];
   loss?: ValueId;
   outputs: readonly ValueId[];
   /** Layers are numbered from 1 to layerCount. */
@@ -173,7 +178,7 @@ export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
 
 /** The feeds that the data loader supplies. */
 export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
-  return graph.feeds.filter((feed) => feed.part !== 'lossScale');
+  return graph.feeds.filter((feed) => feed.part !== 'sampleMask' && feed.part !== 'lossScale');
 }
 
 /** The sources and all values that are computed from them. */

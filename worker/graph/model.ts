@@ -20,6 +20,8 @@ export interface CaptureRequest<P> {
   parameters: P;
   /** Samples per rank and step. */
   batchSize: number;
+  /** Places in the batches of all ranks that hold no sample of the step. See `splitBatch`. Defaults to 0. */
+  paddingSamples?: number;
   /** Determines the initial weights. */
   seed: number;
   /** See `objectiveOf`. */

@@ -3,7 +3,7 @@ import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
-import { worldSizeOf } from '@hayate/crds/world-size.ts';
+import { describePadding, splitBatch, worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { AlgorithmSetting } from '../communication/schedule/choose.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { computeSecondsOf, scaled } from '../communication/schedule/predict-step.ts';
@@ -118,7 +118,7 @@ async function predictOn(
   const isAssumed = lacksGpu && namedGpu === undefined;
   const gpu = isAssumed ? defaultGpu : namedGpu;
   const ranks = worldSizeOf(workers);
-  const batchSize = training.globalBatchSize / ranks;
+  const { batchSize } = splitBatch(training.globalBatchSize, ranks);
   const directory = programDirectory(env, cwd);
   try {
     onRunning('module');
@@ -133,6 +133,7 @@ async function predictOn(
       rank: 0,
       worldSize: ranks,
       batchSize,
+      globalBatchSize: training.globalBatchSize,
       seed: training.seed,
       startStep: 0,
       startSample: 0,
@@ -171,7 +172,7 @@ async function predictOn(
     const planner = await Planner.trace(request, target);
     const planned = await planTraining(request, target, planner);
     let files: InputCheck = { skipped: [] };
-    const warnings = checksInputs ? splitWarnings(planned, context) : [];
+    const warnings = checksInputs ? [...paddingWarnings(context), ...splitWarnings(planned, context)] : [];
     if (checksInputs) {
       onActivity('checking the inputs');
       const module = moduleFile(training.program, directory);
@@ -464,6 +465,13 @@ export async function timeStep(request: BuildRequest, clock: () => number): Prom
   });
   if (request.engine.compiler === undefined) return Math.min(...steps);
   return steps.slice(1).reduce((sum, seconds) => sum + seconds) / (steps.length - 1);
+}
+
+function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number }): string[] {
+  const waste = describePadding(globalBatchSize, worldSize);
+  return waste === undefined
+    ? []
+    : [`${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize}`];
 }
 
 /**

@@ -306,8 +306,13 @@ export interface DataContext<P> {
   rank: number;
   /** Number of ranks. */
   worldSize: number;
-  /** Samples per rank and step: `training.globalBatchSize` / `worldSize`. */
+  /** Samples per rank and step: `globalBatchSize` / `worldSize`, rounded up. */
   batchSize: number;
+  /**
+   * Samples per step over all ranks, and so the distance between a rank's batches. If the ranks do not divide it, the
+   * places from `globalBatchSize` on, counted from rank 0, are padding: fill them with any valid samples.
+   */
+  globalBatchSize: number;
   /** `training.seed`; the same on all ranks. */
   seed: number;
   /** The first step to yield a batch for: 0, or the step of the restored checkpoint or in-memory snapshot. */

@@ -28,7 +28,7 @@ export class ProgramError extends Error {
 /** The training configuration is invalid for this program. Lists all problems at once. */
 export class ConfigurationError extends Error {
   override readonly name = 'ConfigurationError';
-  readonly code: 'badParameters' | 'memoryBudget' | 'needsXla';
+  readonly code: 'badParameters' | 'memoryBudget' | 'needsXla' | 'unevenBatch';
   readonly retryable = false;
   readonly problems: readonly string[];
   constructor(problems: readonly string[], code: ConfigurationError['code'] = 'badParameters') {

@@ -60,6 +60,8 @@ export interface RunRequest {
   agreeOnSnapshot?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
   worldSize: number;
+  /** See `WorkerConfig.maxWorldSize`. */
+  maxWorldSize?: number | undefined;
   steps: number;
   /** Enables in-memory snapshots. */
   snapshotBuffer?: SnapshotBuffer | undefined;

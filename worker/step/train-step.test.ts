@@ -74,7 +74,16 @@ async function openGroup(
     const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(
-      withTf({ parameters: {}, rank, worldSize, batchSize, seed: 7, startStep: 0, startSample: 0 }),
+      withTf({
+        parameters: {},
+        rank,
+        worldSize,
+        batchSize,
+        globalBatchSize: worldSize * batchSize,
+        seed: 7,
+        startStep: 0,
+        startSample: 0,
+      }),
     ) as Iterable<Batch>;
     const context = {
       graph,

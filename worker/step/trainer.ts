@@ -2,8 +2,11 @@ import { type Counters, countersOf, type TrainingState } from '../checkpoint/sta
 import { takeShards } from '../checkpoint/state-buffer.ts';
 import { communicationBytes, peakBytes } from '../compile/budget/peak.ts';
 import { stateLayout } from '../compile/initial-state.ts';
+import { globalBatchSizeOf } from '../compile/build.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
+import { streamCount } from '../data/shards/order.ts';
+import type { DataShard, StepRange } from '../data/source.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import { Recordings } from '../timeline/recordings.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
@@ -39,6 +42,9 @@ export class Trainer {
   drainMs: number | undefined;
   readonly #request: RunRequest;
   readonly #batches: AsyncIterator<PreparedBatch>;
+  readonly #shard: DataShard & StepRange & { globalBatchSize: number };
+  /** Follows the feeds of each batch, if the step has padding. */
+  readonly #sampleMask: Float32Array | undefined;
   readonly #lossScales: LossScales | undefined;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
@@ -58,7 +64,7 @@ export class Trainer {
   constructor(request: RunRequest) {
     const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
-    const { engine, seed, batchSize } = training.request;
+    const { engine, seed } = training.request;
     // A GPU allocates the buffers of its collectives outside this pool, so they must still fit next to it.
     engine.compiler?.reserve(peakBytes(training) - communicationBytes(graph));
     const held = takeShards(state, stateLayout(training, { rank }));
@@ -81,8 +87,9 @@ export class Trainer {
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
     this.#recordings = openRecordings(request);
-    const shard = { rank, worldSize, batchSize, seed, startStep: state.step, startSample: state.samples ?? 0, steps };
-    this.#batches = training.data.training(feedSpecs(graph), shard);
+    this.#shard = shardOf(request);
+    this.#sampleMask = training.request.paddingSamples ? sampleMaskOf(this.#shard) : undefined;
+    this.#batches = training.data.training(feedSpecs(graph), this.#shard);
     this.#lossScales = training.counts && new LossScales(training.counts, request, this, () => this.#load());
     if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
     engine.resetPeak();
@@ -139,11 +146,19 @@ export class Trainer {
   }
 
   position(): Counters {
-    const { state: start, worldSize, training } = this.#request;
-    const samples = (start.samples ?? 0) + (this.#completedSteps - start.step) * worldSize * training.request.batchSize;
+    const { state: start } = this.#request;
+    const { startSample, globalBatchSize, dataStreams } = this.#shard;
+    const samples = startSample + (this.#completedSteps - start.step) * globalBatchSize;
     const { skippedSteps, schedule } = this.weights;
     const [step, updates] = [this.#completedSteps, schedule.updatesAfter(this.#completedSteps)];
-    return { ...countersOf(start), step, samples, updates, ...(skippedSteps > 0 && { skippedSteps }) };
+    return {
+      ...countersOf(start),
+      step,
+      samples,
+      updates,
+      ...(dataStreams && { dataStreams }),
+      ...(skippedSteps > 0 && { skippedSteps }),
+    };
   }
 
   /** Frees device memory, after `finalState` has copied the state to the host. */
@@ -175,7 +190,7 @@ export class Trainer {
     const startedMs = clock();
     const { feeds } = (await this.#batches.next()).value as PreparedBatch;
     this.#dataMs += clock() - startedMs;
-    return feeds;
+    return this.#sampleMask === undefined ? feeds : [...feeds, this.#sampleMask];
   }
 
   #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {
@@ -201,6 +216,25 @@ export class Trainer {
     this.#reporter.end(this.#inFlight, this.#hasPendingUpdate);
     this.#inFlight = undefined;
   }
+}
+
+function shardOf({ training: { request, data }, state, rank, worldSize, maxWorldSize, steps }: RunRequest) {
+  const { batchSize, seed } = request;
+  const range = { startStep: state.step, startSample: state.samples ?? 0, steps };
+  const dataStreams = data.isSharded ? streamCount(state, maxWorldSize ?? worldSize) : undefined;
+  return {
+    rank,
+    worldSize,
+    batchSize,
+    globalBatchSize: globalBatchSizeOf(request, worldSize),
+    seed,
+    dataStreams,
+    ...range,
+  };
+}
+
+function sampleMaskOf({ rank, batchSize, globalBatchSize }: DataShard & { globalBatchSize: number }): Float32Array {
+  return Float32Array.from({ length: batchSize }, (_, at) => Number(rank * batchSize + at < globalBatchSize));
 }
 
 /** Rank 0 records timelines of some steps, if they overlap with an all-reduce. */

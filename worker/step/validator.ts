@@ -1,4 +1,5 @@
 import { setTimeout } from 'node:timers/promises';
+import { globalBatchSizeOf } from '../compile/build.ts';
 import { validationSchedule } from '../validation/schedule.ts';
 import type { Checkpointer } from './checkpointer.ts';
 import { Completions } from './completions.ts';
@@ -31,7 +32,7 @@ export function openValidator(
   if (validation === undefined || options === undefined || reportValidation === undefined) return undefined;
   const warn = (message: string) => post({ kind: 'warning', message });
   const { gradientAccumulationSteps = 1 } = optimizer;
-  const globalBatchSize = request.batchSize * worldSize;
+  const globalBatchSize = globalBatchSizeOf(request, worldSize);
   const { weights, context } = trainer;
   const evaluator = new Evaluator({
     training,

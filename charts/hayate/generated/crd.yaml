@@ -38,8 +38,8 @@ versions:
               - rule: "!has(self.checkpoint.volumeClaimName) || !has(self.workers.template.spec) || ((!has(self.workers.template.spec.volumes) || self.workers.template.spec.volumes.all(v, v.name != 'worker-volume')) && (!has(self.workers.template.spec.containers) || size(self.workers.template.spec.containers) == 0 || !has(self.workers.template.spec.containers[0].volumeMounts) || self.workers.template.spec.containers[0].volumeMounts.all(m, !(m.mountPath in ['/volume', '/volume/']))))"
                 message: the claim is the volume worker-volume at /volume; remove volumeClaimName, or use another name and path in workers.template
                 fieldPath: .checkpoint.volumeClaimName
-              - rule: self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize % (self.workers.replicas * self.workers.processesPerWorker) == 0
-                message: training.globalBatchSize must be a multiple of workers.replicas × workers.processesPerWorker
+              - rule: self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker
+                message: training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker
                 fieldPath: .training.globalBatchSize
               - rule: self.training.precision != 'TF32' || self.workers.resourceName != '' || ((has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0') || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.claims) && size(self.workers.template.spec.containers[0].resources.claims) > 0))
                 message: TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32
@@ -379,7 +379,7 @@ versions:
                     x-kubernetes-preserve-unknown-fields: true
                   globalBatchSize:
                     type: integer
-                    description: Samples per step across all ranks. Must be a multiple of workers.replicas × workers.processesPerWorker.
+                    description: Samples per step across all ranks. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.
                     minimum: 1
                     maximum: 1048576
                     format: int32

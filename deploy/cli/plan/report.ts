@@ -1,5 +1,6 @@
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { describePadding } from '@hayate/crds/world-size.ts';
 import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
 import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
@@ -10,8 +11,10 @@ import { podRequestBytes, row, summaryLines } from './summary.ts';
 export function predictionLines(prediction: Prediction, keep = 0): string[] {
   const { forecast, scaling, tradeOff, batchSize, ranks, workers, gpu } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
+  const padding = describePadding(prediction.globalBatchSize, ranks);
   return [
     ...(forecast === undefined ? [] : summaryLines(prediction, forecast)),
+    ...(padding === undefined ? [] : [row('padding', padding)]),
     row(
       'host',
       `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,

@@ -13,10 +13,8 @@ export interface Chunk {
   specs: readonly FeedSpec[];
   indices: readonly number[];
   seed: number;
-  /** Position of the first sample in the global stream. */
-  first: number;
-  /** Distance between the samples in the global stream. Default: 1. */
-  stride?: number;
+  /** The position of each sample in the global stream. */
+  positions: readonly number[];
   /** The samples of a sharded dataset, as the data thread read them. */
   raw?: readonly RawSample[];
 }
@@ -24,13 +22,13 @@ export interface Chunk {
 /** Loads and checks the samples. A corrupt one is replaced in training, and omitted in validation. */
 export async function loadChunk(
   dataset: IndexedDataset,
-  { part, specs, indices, seed, first, stride = 1, raw = [] }: Chunk,
+  { part, specs, indices, seed, positions, raw = [] }: Chunk,
   skip: (sample: SkippedSample) => void,
 ): Promise<PreparedBatch> {
   const replace = part === 'data';
   const source = dataset instanceof ShardedDataset ? dataset.preloaded(indices, raw) : dataset;
   const items = await Promise.all(
-    indices.map((index, at) => loadSample(source, index, { seed, position: first + at * stride, skip, replace })),
+    indices.map((index, at) => loadSample(source, index, { seed, position: positions[at]!, skip, replace })),
   );
   const single = specsForBatchSize(specs, 1);
   const feeds = emptyFeeds(specs, indices.length);

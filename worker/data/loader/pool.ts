@@ -7,7 +7,7 @@ import type { OpenRequest } from '../messages.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';
 import type { SkippedSample } from '../sample-error.ts';
-import type { DataPart } from '../samples.ts';
+import type { BatchIndices, DataPart } from '../samples.ts';
 import type { DataScope } from '../scope.ts';
 import type { ShardedBatch } from '../shards/sharded-dataset.ts';
 import { type Chunk, loadChunk } from './chunk.ts';
@@ -181,7 +181,7 @@ export async function* prefetchBatches(
   pool: LoaderPool,
   dataset: IndexedDataset,
   { batchSize, ...common }: Pick<Chunk, 'part' | 'specs' | 'seed'> & { batchSize: number },
-  batches: Iterable<Pick<Chunk, 'first' | 'indices'> & Partial<ShardedBatch>>,
+  batches: Iterable<BatchIndices | ShardedBatch>,
 ): AsyncGenerator<PreparedBatch, void, undefined> {
   const feeds = emptyFeeds(common.specs, batchSize);
   const sizes = common.specs.map(perSample);
@@ -190,9 +190,16 @@ export async function* prefetchBatches(
   const depth = Math.max(Math.ceil(batchSize / chunkSamples), chunksPerCore * pool.cores);
 
   function* submit() {
-    for (const { first, indices, stride = 1, raw = [] } of batches) {
+    for (const batch of batches) {
+      const { indices } = batch;
+      const { positions, raw } =
+        'raw' in batch ? batch : { positions: indices.map((_, at) => batch.first + at), raw: [] };
       for (let at = 0; at < indices.length; at += chunkSamples) {
-        const chunk = { ...common, first: first + at * stride, stride, indices: indices.slice(at, at + chunkSamples) };
+        const chunk = {
+          ...common,
+          positions: positions.slice(at, at + chunkSamples),
+          indices: indices.slice(at, at + chunkSamples),
+        };
         const reading = Promise.all(raw.slice(at, at + chunkSamples));
         const loading = reading.then((read) => pool.load(dataset, { ...chunk, raw: read }));
         loading.catch(() => {}); // awaited when its turn comes

@@ -7,11 +7,11 @@ import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import { textOf } from '../../program/program-error.ts';
 import { withMathRandom } from '../../program/seeded-random.ts';
-import { withTf } from '../../program/with-tf.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { SkippedSample } from '../sample-error.ts';
 import type { DataPart } from '../samples.ts';
 import { createScope, withScope } from '../scope.ts';
+import { dataContextOf } from '../source.ts';
 import { loadChunk } from './chunk.ts';
 import type { LoaderRequest, LoaderResponse } from './pool.ts';
 
@@ -31,7 +31,7 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
   // The data thread has already counted and logged what opening the dataset skips.
   const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
     withMathRandom(context.seed, 'data', () =>
-      (part === 'data' ? program : program.validation)?.data(withTf({ ...context, parameters })),
+      (part === 'data' ? program : program.validation)?.data(dataContextOf({ ...context, parameters })),
     ),
   );
   if (dataset?.numSamples !== numSamples)

@@ -1,3 +1,4 @@
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import { permutation } from '../../program/permutation.ts';
 
 /** Consecutive blocks of samples. */
@@ -31,7 +32,7 @@ export class BlockLayout {
 }
 
 export interface SampleAddress {
-  /** Which of the rank's streams reads the sample. A stream finishes one block before it starts the next. */
+  /** The stream that reads the sample. A stream finishes one block before it starts the next. */
   stream: number;
   block: number;
   offset: number;
@@ -47,36 +48,88 @@ interface Rank {
 const minStreams = 8;
 
 /**
- * A rank's training samples, indefinitely. Each epoch shuffles the blocks and the samples within each block, cuts the
- * result into streams of equal length, and interleaves them. A rank takes every `worldSize`-th sample. The number of
- * streams is a multiple of `worldSize`, so each stream has one reader, and it is the same for 1, 2, 4 and 8 ranks.
+ * The number of streams of a job: that of its state, or else enough for each of its ranks to have one of its own.
+ * @param worldSize the job's full size, also if it starts with fewer ranks
+ */
+export function streamCount(
+  state: { samples?: number | undefined; dataStreams?: number | undefined },
+  worldSize: number,
+): number {
+  if (state.dataStreams !== undefined) return state.dataStreams;
+  // The checkpoints of 0.3 do not have the count, which was a multiple of the world size.
+  return state.samples ? Math.ceil(minStreams / worldSize) * worldSize : Math.max(minStreams, worldSize);
+}
+
+interface TrainingShard extends Rank {
+  seed: number;
+  startSample: number;
+  globalBatchSize?: number;
+  dataStreams?: number | undefined;
+}
+
+/**
+ * A rank's training samples, indefinitely, each with its position in the global order. Each epoch shuffles the blocks
+ * and the samples within each block, cuts the result into streams of equal length, and interleaves them. That order
+ * depends on neither the world size nor the batch size.
  */
 export function* trainingOrder(
   { counts, numSamples }: BlockLayout,
-  { rank, worldSize, seed, startSample }: Rank & { seed: number; startSample: number },
-): Generator<SampleAddress, never, undefined> {
-  const streams = Math.ceil(minStreams / worldSize) * worldSize;
+  shard: TrainingShard,
+): Generator<SampleAddress & { position: number }, void, undefined> {
+  const { seed, dataStreams: streams = minStreams } = shard;
   const startOf = (stream: number) =>
     stream * Math.floor(numSamples / streams) + Math.min(stream, numSamples % streams);
-  for (let position = startSample + rank; ; ) {
-    const epoch = Math.floor(position / numSamples);
+  const streamOf = (position: number) => (position % numSamples) % streams;
+  const shuffle = (epoch: number) => {
     const blocks = permutation(counts.length, seed, epoch);
-    const shuffled = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
-    const current = new Map<number, { block: number; offsets: Uint32Array }>();
-    for (; position < (epoch + 1) * numSamples; position += worldSize) {
-      const inEpoch = position % numSamples;
-      const stream = inEpoch % streams;
-      const { block: at, offset } = shuffled.locate(startOf(stream) + Math.floor(inEpoch / streams));
-      const block = blocks[at] as number;
-      if (current.get(stream)?.block !== block)
-        current.set(stream, { block, offsets: permutation(counts[block] as number, seed, epoch, block, 0) });
-      yield {
-        stream: Math.floor(stream / worldSize),
-        block,
-        offset: current.get(stream)?.offsets[offset] as number,
-        nextBlock: shuffled.start(at + 1) < startOf(stream + 1) ? blocks[at + 1] : undefined,
-      };
-    }
+    const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
+    return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
+  };
+  // An aligned rank gets other streams in each epoch. They reuse its readers, which would otherwise keep their blocks.
+  const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
+  let shuffled: ReturnType<typeof shuffle> | undefined;
+  for (const position of positionsOf(shard, streams, streamOf)) {
+    const epoch = Math.floor(position / numSamples);
+    if (shuffled?.epoch !== epoch) shuffled = shuffle(epoch);
+    const { blocks, layout, current } = shuffled;
+    const stream = streamOf(position);
+    const { block: at, offset } = layout.locate(startOf(stream) + Math.floor((position % numSamples) / streams));
+    const block = blocks[at] as number;
+    if (current.get(stream)?.block !== block)
+      current.set(stream, { block, offsets: permutation(counts[block] as number, seed, epoch, block, 0) });
+    yield {
+      position,
+      stream: readerOf(stream),
+      block,
+      offset: current.get(stream)?.offsets[offset] as number,
+      nextBlock: layout.start(at + 1) < startOf(stream + 1) ? blocks[at + 1] : undefined,
+    };
+  }
+}
+
+/** Whether the ranks divide both the streams and the batch, so that each stream has one reader. */
+function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, streams: number): boolean {
+  return streams % worldSize === 0 && globalBatchSize % worldSize === 0;
+}
+
+/**
+ * Deals the positions of each step to the ranks, so that a rank reads few streams: every `worldSize`-th position if the
+ * job is aligned, and otherwise a run of the positions sorted by stream. Padding repeats a sample of the step.
+ */
+function* positionsOf(
+  shard: TrainingShard,
+  streams: number,
+  streamOf: (position: number) => number,
+): Generator<number, never> {
+  const { rank, worldSize, globalBatchSize = worldSize, startSample } = shard;
+  if (isAligned(shard, streams)) for (let position = startSample + rank; ; position += worldSize) yield position;
+  const { batchSize } = splitBatch(globalBatchSize, worldSize);
+  for (let start = startSample; ; start += globalBatchSize) {
+    const positions = Array.from({ length: globalBatchSize }, (_, at) => start + at);
+    positions.sort((a, b) => streamOf(a) - streamOf(b));
+    const own = positions.slice(rank * batchSize, (rank + 1) * batchSize).sort((a, b) => a - b);
+    yield* own;
+    for (let place = own.length; place < batchSize; place++) yield own.at(-1) ?? positions.at(-1)!;
   }
 }
 

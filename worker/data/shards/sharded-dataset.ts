@@ -16,9 +16,10 @@ export function checkMap(caller: string, options: { map?: unknown } | undefined)
     throw new ProgramError('badBatch', `${caller} needs the option map: (sample) => ({ x, y })`);
 }
 
-export interface ShardedBatch extends BatchIndices {
-  /** Distance between the batch's samples in the global stream. */
-  stride: number;
+export interface ShardedBatch {
+  indices: number[];
+  /** The position of each sample in the global stream. */
+  positions: number[];
   raw: Promise<RawSample>[];
 }
 
@@ -74,30 +75,29 @@ export class ShardedDataset implements SampleSource {
     return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
   }
 
-  *trainingBatches(shard: DataShard & { startSample: number }): Generator<ShardedBatch> {
-    let first = shard.startSample + shard.rank;
-    for (const batch of this.#read(trainingOrder(this.#layout, shard), shard.batchSize)) {
-      yield { ...batch, first, stride: shard.worldSize };
-      first += shard.batchSize * shard.worldSize;
-    }
+  trainingBatches(shard: DataShard & { startSample: number }): Generator<ShardedBatch> {
+    const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = shard;
+    return this.#read(trainingOrder(this.#layout, { ...shard, globalBatchSize }), batchSize);
   }
 
-  *validationBatches(shard: DataShard): Generator<ShardedBatch> {
-    for (const batch of this.#read(validationOrder(this.#layout, shard), shard.batchSize))
-      yield { ...batch, first: batch.indices[0] as number, stride: 1 };
+  validationBatches(shard: DataShard): Generator<ShardedBatch> {
+    return this.#read(validationOrder(this.#layout, shard), shard.batchSize);
   }
 
-  *#read(order: Iterable<SampleAddress>, batchSize: number): Generator<Pick<ShardedBatch, 'indices' | 'raw'>> {
+  *#read(order: Iterable<SampleAddress & { position?: number }>, batchSize: number): Generator<ShardedBatch> {
     const reader = new BlockReader(this.#blocks);
-    const indices: number[] = [];
-    const raw: Promise<RawSample>[] = [];
+    let batch: ShardedBatch = { indices: [], positions: [], raw: [] };
     for (const address of order) {
       const reading = reader.read(address);
       reading.catch(() => {}); // awaited with its chunk
-      indices.push(this.#layout.start(address.block) + address.offset);
-      if (raw.push(reading) === batchSize) yield { indices: indices.splice(0), raw: raw.splice(0) };
+      const index = this.#layout.start(address.block) + address.offset;
+      batch.indices.push(index);
+      batch.positions.push(address.position ?? index);
+      if (batch.raw.push(reading) < batchSize) continue;
+      yield batch;
+      batch = { indices: [], positions: [], raw: [] };
     }
-    if (raw.length > 0) yield { indices, raw };
+    if (batch.raw.length > 0) yield batch;
   }
 
   async #decode(sample: RawSample, random: () => number): Promise<Batch> {

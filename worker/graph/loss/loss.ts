@@ -6,6 +6,7 @@ import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
+import type { LossArguments, Padding } from './padding.ts';
 
 interface TermInput {
   y: Tensor | undefined;
@@ -23,20 +24,29 @@ export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
 export function lossTerms(
   { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
-  { scores, masks }: { scores: readonly Tensor[]; masks: readonly Mask[] },
+  { scores, masks, padding }: { scores: readonly Tensor[]; masks: readonly Mask[]; padding?: Padding | undefined },
   ofTerm: LossOfTerm,
 ): Mean[] {
   const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
   if (jointLoss !== undefined) {
     const { y, prediction } = jointArguments(targets, fed, scores);
-    return customLoss(jointLoss, y, prediction, weight);
+    return paddedLoss(jointLoss, { y, prediction, weight }, padding);
   }
   return terms.flatMap((term) => {
     const y = term.y === undefined ? undefined : fed[term.y];
+    const prediction = scores[term.output] as Tensor;
     const mask = y && maskIgnored(masks[term.output], y, term.ignoreIndex);
-    const means = ofTerm(term, { y, scores: scores[term.output] as Tensor, weight, mask });
+    const means =
+      typeof term.fn === 'function'
+        ? paddedLoss(term.fn, { y, prediction, weight }, padding)
+        : ofTerm(term, { y, scores: prediction, weight, mask: padding?.extend(mask) ?? mask });
     return means.map((mean) => scaled(mean, term.weight));
   });
+}
+
+function paddedLoss(loss: LossFunction, given: LossArguments, padding: Padding | undefined): Mean[] {
+  const call = ({ y, prediction, weight }: LossArguments) => customLoss(loss, y, prediction, weight);
+  return padding === undefined ? call(given) : padding.customLoss(call, given);
 }
 
 /** The arguments of a loss or metric function that spans all outputs. */

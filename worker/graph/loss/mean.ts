@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { textOf } from '../../program/program-error.ts';
-import { dependentsOf, type Feed, type LossScaleFeed } from '../graph.ts';
+import { dependentsOf, type Graph, type LossScaleFeed } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
 import { type Mask, masked, unmaskedCount } from './masks.ts';
@@ -48,7 +48,7 @@ export interface NormalizedLoss {
  * trainer derives from the global count; see step/loss-scales.ts. A constant count needs no all-reduce, and one that
  * depends on weights or random numbers is unknown before the step, so both are applied locally.
  */
-export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: readonly Feed[]): NormalizedLoss {
+export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
   const scales: LossScaleFeed[] = [];
   const counts: Tensor[] = [];
   const loss = sumOfMeans(terms, (ratio) => {

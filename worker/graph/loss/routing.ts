@@ -6,6 +6,7 @@ import type { Statistics } from './builtin-metrics.ts';
 import { maskIgnored } from './masks.ts';
 import type { Ratio } from './mean.ts';
 import { defaultIgnoreIndex, type Objective } from './objective.ts';
+import type { Padding } from './padding.ts';
 
 /** What one router of a mixture of experts decided for a batch. */
 export interface RecordedRouting {
@@ -41,12 +42,13 @@ interface Targets {
  * and the samples count by their tokens, so it does not depend on how a batch is split over ranks and steps.
  * @returns one term for each kind of router that has a weight
  */
-export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets): Ratio[] {
+export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets, padding?: Padding): Ratio[] {
   const weighted = routings.filter(({ loadBalancingWeight }) => loadBalancingWeight > 0);
   const kinds = Map.groupBy(weighted, (each) => `${each.probabilities.shape} ${each.loadBalancingWeight}`);
   return [...kinds.values()].map((layers) => {
     const [first] = layers as [RecordedRouting];
-    const isToken = tokenMask(first, targets);
+    const isLabeled = tokenMask(first, targets);
+    const isToken = padding?.extend(isLabeled) ?? isLabeled;
     const tokens = tf.sum(isToken, [1, 2]);
     const sumBySample = (of: (routing: RecordedRouting) => Tensor) => sumOverTokens(tf.addN(layers.map(of)), isToken);
     const assigned = sumBySample(assignments);

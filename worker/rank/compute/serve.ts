@@ -1,5 +1,6 @@
 import type { MessagePort } from 'node:worker_threads';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,
   hasShardedWeights,
@@ -179,6 +180,8 @@ class Compute {
     const fingerprint = opened.program.data === loaded.data ? await fingerprinting : undefined;
     if (fingerprint?.randomnessProblem !== undefined)
       this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
+    if (fingerprint?.paddingProblem !== undefined && config.training.program.builtin === undefined)
+      this.#post({ kind: 'warning', reason: 'PaddedIterator', message: fingerprint.paddingProblem });
     const summaries = fingerprint?.summaries ?? [];
     const truncation = summaries.flatMap(({ warning }) => warning ?? []).join('; ');
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
@@ -252,6 +255,7 @@ class Compute {
       state,
       rank: config.rank,
       worldSize: config.worldSize,
+      maxWorldSize: config.maxWorldSize,
       steps,
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
@@ -311,7 +315,8 @@ function readData(
   post: (message: FromCompute) => void,
 ) {
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
-  const context = { rank, worldSize, batchSize: globalBatchSize / worldSize, seed, startStep: 0, startSample: 0 };
+  const { batchSize } = splitBatch(globalBatchSize, worldSize);
+  const context = { rank, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 };
   // The operator restarts a group that is not ready within half of startupSeconds. Report slow data before that.
   const timeouts = {
     openMs: 450 * startupSeconds,

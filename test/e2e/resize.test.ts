@@ -1,0 +1,69 @@
+import assert from 'node:assert/strict';
+import { globSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { env } from 'node:process';
+import { tarOf } from '../../worker/data/testing/shards.ts';
+import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { engineEnvOf } from './engine-env.ts';
+import { complete, programNamed } from './outcomes.ts';
+import { range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
+
+const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
+
+describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function () {
+  this.timeout(1_800_000);
+  let rig: WorkerRig;
+  beforeEach(() => {
+    rig = new WorkerRig();
+  });
+  afterEach(() => rig.close());
+
+  /** Asserts that the job ends within 1e-5 of an undisturbed run on `ranks`, and returns its weights. */
+  async function resizeAndCompare(options: WorkerGroupOptions, ranks: number): Promise<number[]> {
+    const job = { ...patience, ...options, globalBatchSize: 8 };
+    for (const [at, worldSize] of [4, 3, 4].entries())
+      await complete(rig, { ...job, worldSize, attempt: at + 1, steps: 4 * (at + 1) });
+    const loss = rig.reports(4)[0]!.loss!;
+    const whole = await complete(rig, { ...job, worldSize: ranks, steps: 12, jobUid: 'uid-2', jobName: 'whole' });
+    assert.ok(Math.abs(loss - whole.reports[0]!.loss!) < 1e-5, `loss ${loss} instead of ${whole.reports[0]!.loss}`);
+    const actual = await weightsOf('job');
+    const expected = await weightsOf('whole');
+    const distance = actual.reduce((most, value, at) => Math.max(most, Math.abs(value - expected[at]!)), 0);
+    console.log(`      largest difference of a weight: ${distance}`);
+    assert.ok(actual.length > 0 && distance < 1e-5);
+    return actual;
+  }
+
+  async function weightsOf(name: string): Promise<number[]> {
+    const [file] = globSync(path.join(rig.directory, 'checkpoints/models/default', name, '*.safetensors'));
+    return Object.values(await readSafetensors(file!)).flatMap(({ data }) => [...data]);
+  }
+
+  it('sees every sample of a WebDataset once, in the same step as on one rank @e2e', async () => {
+    for (const shard of range(6)) {
+      const files = range(16).map((at) => [`${16 * shard + at}.txt`, 'sample']);
+      writeFileSync(path.join(rig.directory, `${shard}.tar`), await tarOf(Object.fromEntries(files)));
+    }
+    const parameters = { shards: path.join(rig.directory, '{0..5}.tar') };
+    const weights = await resizeAndCompare({ program: programNamed('visits-in-shards'), parameters }, 1);
+    const stepsBeforeEnd = weights.map((weight) => Math.round(1 - Math.log2(2 - weight)));
+    assert.deepEqual(
+      stepsBeforeEnd.sort((a, b) => a - b),
+      range(96).map((at) => 1 + Math.floor(at / 8)),
+    );
+  });
+
+  it('fine-tunes a fully sharded Llama with clipping and accumulation to the same weights @long', async () => {
+    const parameters = {
+      model: fixture('llama3'),
+      config: { max_position_embeddings: 64 },
+      data: path.resolve(import.meta.dirname, '../../deploy/examples/hugging-face/commands.jsonl'),
+      sequenceLength: 64,
+      lrSchedulerType: 'constant',
+      gradientAccumulationSteps: 2,
+      validationSplit: 0,
+    };
+    const xla = { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' };
+    await resizeAndCompare({ program: { builtin: 'causal-lm' }, parameters, sharding: 'Full', env: xla }, 4);
+  });
+});

@@ -1,0 +1,82 @@
+import assert from 'node:assert/strict';
+import { splitBatch } from '@hayate/crds/world-size.ts';
+import { openEngine } from '../../engine/open.ts';
+import type { Tf } from '../../engine/tf.ts';
+import type { Loss, TrainingProgram } from '../../program/define.ts';
+import { captureTraining } from '../capture.ts';
+import type { Layer } from '../layers.ts';
+import { runGraph } from '../testing/run-graph.ts';
+
+const weight = 0.5;
+const linear = (tf: Tf) =>
+  tf.layers.dense({
+    inputShape: [1],
+    units: 1,
+    useBias: false,
+    kernelInitializer: tf.initializers.constant({ value: weight }),
+  });
+
+function capture(loss: Loss, globalBatchSize: number, worldSize: number, layers = (tf: Tf): Layer[] => [linear(tf)]) {
+  const program: TrainingProgram = {
+    model: (tf) => tf.sequential({ layers: layers(tf) }),
+    loss,
+    optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+    data: () => [],
+  };
+  return captureTraining({ program, parameters: {}, seed: 0, ...splitBatch(globalBatchSize, worldSize) });
+}
+
+const sum = (values: readonly number[]) => values.reduce((total, value) => total + value, 0);
+
+describe('a global batch that the ranks do not divide', () => {
+  const squaredErrors: Record<string, Loss> = {
+    'a built-in loss': 'mse',
+    'a custom mean': (tf, y, p) => tf.mean(tf.squaredDifference(y, p)),
+    'a sum and a count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: p.size }),
+  };
+  for (const [name, loss] of Object.entries(squaredErrors)) {
+    it(`has the loss and the gradient of its samples with ${name}`, async () => {
+      const engine = await openEngine('wasm');
+      // With 5 samples on 4 ranks, one rank has a sample and padding, and one only padding.
+      for (const [samples, worldSize] of [
+        [8, 3],
+        [5, 4],
+        [4, 3],
+      ] as const) {
+        const { graph, countGraph, initial } = await capture(loss, samples, worldSize);
+        const { batchSize } = splitBatch(samples, worldSize);
+        const batches = Array.from({ length: worldSize }, (_, rank) => {
+          const x = Float32Array.from({ length: batchSize }, (_, at) => rank * batchSize + at);
+          return { x, y: x.map(Math.sin), sampleMask: x.map((place) => Number(place < samples)) };
+        });
+        const count = sum(
+          batches.map((feeds) => runGraph(engine, countGraph!, { variables: [], feeds }).outputs[0]![0]!),
+        );
+        const lossScale0 = Float32Array.of(1 / count);
+        const runs = batches.map((feeds) =>
+          runGraph(engine, graph, { variables: initial, feeds: { ...feeds, lossScale0 } }),
+        );
+        const errors = Array.from({ length: samples }, (_, x) => weight * x - Math.sin(x));
+        const expectedLoss = sum(errors.map((error) => error ** 2)) / samples;
+        const expectedGradient = sum(errors.map((error, x) => 2 * error * x)) / samples;
+        assert.ok(Math.abs(sum(runs.map((run) => run.loss!)) - expectedLoss) < 1e-5);
+        assert.ok(Math.abs(sum(runs.map((run) => run.localGradients[0]![0]!)) - expectedGradient) < 1e-5);
+      }
+    });
+  }
+
+  const notMeans: Record<string, Loss> = {
+    'a sum': (tf, y, p) => tf.sum(tf.squaredDifference(y, p)),
+    'a root mean square': (tf, y, p) => tf.sqrt(tf.mean(tf.squaredDifference(y, p))),
+  };
+  for (const [name, loss] of Object.entries(notMeans)) {
+    it(`is refused if the loss is ${name}`, () =>
+      assert.rejects(capture(loss, 8, 3), { code: 'unevenBatch', message: /no mean over samples/ }));
+  }
+
+  it('is refused with batch normalization', async () => {
+    const layers = (tf: Tf) => [linear(tf), tf.layers.batchNormalization()];
+    await assert.rejects(capture('mse', 8, 3, layers), /batch statistics/);
+    await capture('mse', 8, 4, layers);
+  });
+});
