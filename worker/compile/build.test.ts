@@ -20,6 +20,11 @@ describe('buildTraining', () => {
     return { ...(await describeTraining(training)), initial: training.initial };
   };
 
+  it('allocates no state to describe the step', async () => {
+    const request = { program: everything, parameters: {}, batchSize: 8, seed: 7, recycling: true, engine };
+    assert.equal('initial' in { ...(await buildTraining(request)) }, false);
+  });
+
   it('produces the same plan hash for the same program and a different one for any other', async () => {
     const { planHash } = await build();
     assert.match(planHash, /^[0-9a-f]{64}$/);

@@ -136,7 +136,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
   const countEngine = planned.counts && engine.compiler ? await openEngine('wasm') : engine;
   let initial: TrainingState | undefined;
-  return {
+  const training = {
     request,
     data,
     countEngine,
@@ -146,6 +146,8 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
       return initial;
     },
   };
+  // Spreading the result must not allocate and fill the whole state.
+  return Object.defineProperty(training, 'initial', { enumerable: false });
 }
 
 /** Like {@link buildTraining}, but needs no engine. Used for predictions. */

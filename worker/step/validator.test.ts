@@ -100,7 +100,7 @@ describe('training with validation data', () => {
       training: (...all) => data.training(...all),
       validationData: (...all) => data.validationData(...all),
     };
-    const { measured } = await trainSingleRank({ ...training, data: source });
+    const { measured } = await trainSingleRank(Object.assign(training, { data: source }));
     assert.equal(measured.length, 1);
   });
 
