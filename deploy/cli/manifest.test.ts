@@ -61,7 +61,7 @@ describe('readManifests', () => {
 
   it('reports every problem of every document with its line and field', () => {
     const bad = good('a').replace('replicas: 4', 'replicas: 0').replace('steps: 10', 'steps: -1\n    stepz: 3');
-    const found = lines(`${bad}---\n${good('b').replace('256', '255')}`);
+    const found = lines(`${bad}---\n${good('b').replace('256', '3')}`);
     assert.equal(found.length, 4, found.join('\n'));
     for (const start of [
       'jobs/job.yaml:7: spec.workers.replicas is 0',

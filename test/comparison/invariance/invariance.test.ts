@@ -165,8 +165,8 @@ function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'):
     });
   }
 
-  it('combines with micro-batches, recomputation, tied and frozen weights, validation and completions', async () => {
-    const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
+  it('combines with padding, micro-batches, recomputation, tied and frozen weights, validation and completions', async () => {
+    const job: Job = { program: 'languageModel', samples: kind === 'Full' ? 11 : 12, updates: 2 };
     const saving = { ...step, microBatches: worldSize === 3 ? 2 : 3, recomputation: 7, lossChunks: 2 };
     const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
     for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
@@ -199,6 +199,16 @@ describe('splitting the global batch over ranks, accumulation steps and validati
 
   it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
   it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
+  it('does not change them if the ranks do not divide the batch', async () => {
+    const property = fc.asyncProperty(programSpecs, fc.integer({ min: 2, max: 4 }), async (program, worldSize) => {
+      const job = { program, samples: 10, updates: 3 };
+      const whole = await train(job);
+      const padded = await train({ ...job, worldSize, accumulation: 2 });
+      for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(padded[key], whole[key]);
+      assert.deepEqual(padded.warnings, []);
+    });
+    await fc.assert(property, { numRuns: 8, seed: 1, endOnFailure: true });
+  });
   it('does not change them for 200 programs @long', () => checkRandomPrograms('wasm', 200)).timeout(1_800_000);
 
   describe('sharding @native', () => {

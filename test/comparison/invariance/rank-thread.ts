@@ -1,9 +1,10 @@
 import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { TrainingState } from '../../../worker/checkpoint/state.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../../../worker/compile/executable-cache.ts';
-import { allBuckets } from '../../../worker/compile/plan-counts.ts';
 import type { PlannerOptions } from '../../../worker/compile/plan-builder.ts';
+import { allBuckets } from '../../../worker/compile/plan-counts.ts';
 import type { DeviceAllReduce, Engine, EngineName } from '../../../worker/engine/engine.ts';
 import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-reduce.ts';
 import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
@@ -144,12 +145,13 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
   const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
-  const batchSize = job.samples / worldSize / accumulation;
+  const { batchSize, paddingSamples } = splitBatch(job.samples / accumulation, worldSize);
   if (rank > 0) while (Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
   const training = await buildTraining({
     program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
     parameters: {},
     batchSize,
+    paddingSamples,
     seed: 1,
     recycling: true,
     engine,
