@@ -8,7 +8,7 @@ import { addSmolLm3, fixture, start } from '../hugging-face/testing/fine-tune.ts
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
-import { fineTuningParameters, openSplit, splitOf } from './fine-tuning.ts';
+import { fineTuningParameters, openSplit, optimizer, splitOf } from './fine-tuning.ts';
 
 const examples = join(import.meta.dirname, '../../deploy/examples');
 
@@ -164,6 +164,20 @@ describe('the built-in fine-tuning programs', function () {
     } finally {
       rmSync(folder, { recursive: true });
     }
+  });
+
+  it("name their own parameter for one of PEFT's or Axolotl's", async () => {
+    const program = await loadBuiltin('causal-lm');
+    const given = { model: 'a/b', data: '/a', lora: { r: 8, lora_alpha: 16 }, specialTokens: [] };
+    const hints = /did you mean addedTokens\?.*write rank for r; write alpha for lora_alpha/s;
+    assert.throws(() => parseParameters(program, given), hints);
+  });
+
+  it('clip the gradients to maxGradNorm, unless it is 0', async () => {
+    const program = await loadBuiltin('causal-lm');
+    const clipping = (maxGradNorm?: number) =>
+      optimizer(parseParameters(program, { model: 'a/b', data: '/a', maxGradNorm }) as never).clip;
+    assert.deepEqual([undefined, 0.3, 0].map(clipping), [{ globalNorm: 1 }, { globalNorm: 0.3 }, undefined]);
   });
 
   it('refuse a model for another task', async () => {

@@ -13,8 +13,10 @@ export function parseParameters(program: TrainingProgram, given: Readonly<Record
   if (schema === undefined) return given;
   const parsed = callProgram('parameters', () => schema.safeParse(ownOnly(given)));
   const problems = unknownKeys(schema as Schema, given, 'training.parameters');
-  for (const { path, message } of parsed.error?.issues ?? []) {
-    problems.push(`${['training.parameters', ...path.map(String)].join('.')}: ${message}`);
+  for (const issue of parsed.error?.issues ?? []) {
+    const { path, message, keys = [] } = issue as typeof issue & { keys?: string[] };
+    const hints = keys.flatMap((key) => (ownNameOf(key) === undefined ? [] : [`; write ${ownNameOf(key)} for ${key}`]));
+    problems.push(`${['training.parameters', ...path.map(String)].join('.')}: ${message}${hints.join('')}`);
   }
   if (problems.length > 0) throw new ConfigurationError(problems);
   return parsed.data;
@@ -55,8 +57,10 @@ const otherNames = new Map([
   ['loradropout', 'dropout'],
   ['maxlength', 'sequenceLength'],
   ['specialtokens', 'addedTokens'],
-  ['tokens', 'addedTokens'],
+  ['targetmodules', 'targetModules'],
 ]);
+
+const ownNameOf = (key: string) => otherNames.get(key.replaceAll('_', '').toLowerCase());
 
 /** One message per unknown key at any depth, since the schema would drop them silently. */
 function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
@@ -69,8 +73,7 @@ function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string):
   return Object.entries(given).flatMap(([key, value]) => {
     if (known.includes(key)) return unknownKeys(shape[key]!, value, `${path}.${key}`);
     if (catchall !== undefined) return [];
-    const alias = otherNames.get(key.replaceAll('_', '').toLowerCase());
-    const suggestion = known.find((each) => each === alias) ?? nearest(key, known);
+    const suggestion = known.find((each) => each === ownNameOf(key)) ?? nearest(key, known);
     const hint = suggestion === undefined ? `it has ${known.join(', ') || 'none'}` : `did you mean ${suggestion}?`;
     return [`${path}.${key}: the program has no such parameter; ${hint}`];
   });
