@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
 import { workerReport } from '@hayate/crds/worker-config.ts';
@@ -68,6 +68,19 @@ describe("workers on XLA's CPU plugin @native", function () {
     assert.match(outputs(uninterrupted.workers), /in the compilation cache is corrupt/);
     assert.deepEqual(uninterrupted.workers.map(executablesOf), [[1, files.length - 1], loadedAll, loadedAll]);
     assert.equal(resumed.digest, uninterrupted.digest);
+  });
+
+  it('neither search nor compile again if rank 0 is replaced together with its cache', async () => {
+    const job = { worldSize: 2, steps: 40, everySteps: 5, rejoin: true, parameters: { batchMs: 50 }, env: xlaEnv };
+    const workers = rig.start(job);
+    await workers[0]!.waitForOutput(/wrote .*step-5/);
+    workers[0]!.signal('SIGKILL');
+    await workers[0]!.ended;
+    rmSync(defaultCacheDirectory(xlaEnv), { recursive: true });
+    rig.replace(workers, 0, { ...job, attempt: 2 });
+    const codes = await Promise.all(workers.map(async ({ ended }) => (await ended).code));
+    assert.deepEqual(codes, [0, 0], outputs(workers));
+    assert.match(workers[0]!.output, / 0 compiled, [^]*without searching/);
   });
 
   for (const optimizer of ['adam', 'rmsprop']) {

@@ -30,6 +30,8 @@ export interface Speeds {
   kernelSeconds: number;
   /** To launch a segment, including the fusion that is lost at its borders. */
   segmentSeconds: number;
+  /** For a collective of a sharded step. On a CPU, it wakes the channel threads of all ranks, which share the cores. */
+  collectiveSeconds: number;
   /** Between two steps, to load a batch and to report. A GPU computes meanwhile. */
   stepSeconds: number;
 }
@@ -57,7 +59,7 @@ const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
 /** NCCL's bus bandwidth on 8 H100 is 370 of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
 const gpuLinkEfficiency = 0.82;
 
-/** One core of an x86 server with XLA, fitted to the step times in docs/benchmarks.md. */
+/** One core of a 2 GHz Xeon with XLA. Steps of small transformers took 1.1 to 1.3 times the estimate. */
 const core = { flopsPerSecond: 4e10, memoryBytesPerSecond: 4e9 };
 /** More cores add no memory bandwidth. */
 const maxCoresForMemory = 8;
@@ -99,6 +101,7 @@ function gpuSpeeds(gpu: GpuModel, precision: EngineSettings['precision']): Speed
     memoryBytesPerSecond: gpuEfficiency.memory * gpu.memoryBytesPerSecond,
     kernelSeconds: 2e-6,
     segmentSeconds: 50e-6,
+    collectiveSeconds: 0,
     stepSeconds: 0,
   };
 }
@@ -111,6 +114,7 @@ function cpuSpeeds(cores: number): Speeds {
     memoryBytesPerSecond: Math.min(cores, maxCoresForMemory) * core.memoryBytesPerSecond,
     kernelSeconds: 2e-6,
     segmentSeconds: 100e-6,
+    collectiveSeconds: 1e-3,
     stepSeconds: 500e-6,
   };
 }

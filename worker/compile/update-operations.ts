@@ -80,7 +80,9 @@ export function updateOperations(
       event.kind === 'markReady'
         ? bucketBytes({ ...buckets[event.bucket]!, elements: event.length })
         : (event.kind === 'copyBack' ? event.buckets : []).reduce((sum, id) => sum + bucketBytes(buckets[id]!), 0);
-    return [{ kind, layer, seconds: nominalSeconds + copySecondsPerByte * bytes }];
+    const isSharded = event.kind === 'markReady' && buckets[event.bucket]!.phase !== undefined;
+    const launchSeconds = isSharded ? speeds.collectiveSeconds : 0;
+    return [{ kind, layer, seconds: nominalSeconds + launchSeconds + copySecondsPerByte * bytes }];
   };
   const stepAt = (at: number) => {
     const variants = at < steps - 1 ? (plan.accumulating ?? plan) : plan;

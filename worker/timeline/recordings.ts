@@ -2,7 +2,7 @@ import type { RecordedStep } from './recorded-step.ts';
 import { type RecordedTraining, StepRecorder } from './recorder.ts';
 
 /** Skips the slow warm-up steps. */
-const firstRecorded = 10;
+export const firstRecordedStep = 10;
 
 export interface RecordingsOptions extends RecordedTraining {
   onRecorded: (step: RecordedStep) => void;
@@ -12,7 +12,7 @@ export interface RecordingsOptions extends RecordedTraining {
 export class Recordings {
   readonly #options: RecordingsOptions;
   readonly #startStep: number;
-  #next = firstRecorded;
+  #next = firstRecordedStep;
   #current: { step: number; recorder: StepRecorder } | undefined;
 
   /** @param startStep steps completed before this attempt */

@@ -92,6 +92,9 @@ function describe({ nodes, ranksPerNode, bitsPerSecond, hayate, pytorch, timeRat
         `  Hayate, ${variant} (${sharding}): ${ms(seconds)}, predicted ${ms(predictedSeconds)}, alone ${ms(computeSeconds)}; ` +
         `a node sends ${bytesPerWeight.toFixed(2)} bytes per weight`,
     ),
+    ...(hayate.length > 1 && hayate[0]!.variant === 'Auto'
+      ? [`  ratio of Auto to the fastest: ${(hayate[0]!.seconds / Math.min(...hayate.map(({ seconds }) => seconds))).toFixed(2)}`]
+      : []),
     ...pytorch.map(
       ({ strategy, precision, bucketMiB, seconds }) =>
         `  PyTorch, ${strategy} in ${precision}${bucketMiB ? `, ${bucketMiB} MiB` : ''}: ${ms(seconds)}`,

@@ -3,6 +3,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { busBytes } from '../../../worker/communication/schedule/cost.ts';
 import { predictUpdate } from '../../../worker/communication/schedule/predict-step.ts';
 import { withMeasuredTimes } from '../../../worker/timeline/recorded-step.ts';
+import { firstRecordedStep } from '../../../worker/timeline/recordings.ts';
 import { median } from '../document.ts';
 import { buildNetwork, firstNodeSentBytes, shapeLinks } from '../network.ts';
 import { onSharedGpu } from '../shared-gpu.ts';
@@ -49,14 +50,16 @@ const settings = JSON.parse(process.argv[2]!) as Settings;
 const { cases, training, steps, accumulation, gradients, runs } = settings;
 const worldSize = cases[0]!.nodes * cases[0]!.ranksPerNode;
 const network = buildNetwork(worldSize, { bitsPerSecond: 1e11 });
+// The prediction needs a recorded update, and the one after it. GPUs plan their launch order in the first six updates.
+const recordedUpdates = Math.ceil(firstRecordedStep / accumulation) + 2;
+const warmupUpdates = Math.max(training.device === 'gpu' ? 8 : 3, recordedUpdates - steps);
 const options: DistributedOptions = {
   ...training,
   engine: 'xla',
   worldSize,
   channels: cases.some(({ nodes, ranksPerNode }) => nodes > 1 && ranksPerNode > 1) ? 2 : 1,
   steps: steps * accumulation,
-  // GPUs plan their launch order in the first six updates.
-  warmupSteps: (training.device === 'gpu' ? 8 : 3) * accumulation,
+  warmupSteps: warmupUpdates * accumulation,
   optimizer: {
     gradientAccumulationSteps: accumulation,
     ...(settings.clip > 0 && { clip: { globalNorm: settings.clip } }),
@@ -75,6 +78,8 @@ async function measure(env: NodeJS.ProcessEnv): Promise<Result[]> {
     shapeLinks(each.nodes, { bitsPerSecond });
     const result: Result = { ...each, bitsPerSecond, hayate: [], pytorch: [] };
     for (const variant of [settings.sharding, ...settings.variants]) {
+      // The run of Auto has measured its choice.
+      if (variant === result.hayate[0]?.sharding) continue;
       const all: Result['hayate'] = [];
       for (let run = 0; run < runs; run++)
         all.push(await measureHayate(variant, result, accumulation * computeSeconds, env));
@@ -135,17 +140,15 @@ async function measureHayate(
   const { windowSeconds, identical } = summarizeRanks(run, options);
   if (!identical) throw new Error('the ranks ended with different weights');
   const { recorded } = run.ranks[0]!;
+  if (recorded.length === 0) throw new Error('no step was recorded, so nothing can be predicted');
   const updates = Math.ceil(run.ranks[0]!.seconds.length / accumulation);
   return {
     variant,
     sharding: run.sharding,
     computeSeconds,
     seconds: accumulation * windowSeconds,
-    /** From the link's calibration and the recorded times of segments, but not of waits. It needs 11 steps. */
-    predictedSeconds:
-      recorded.length === 0
-        ? Number.NaN
-        : predictUpdate(withMeasuredTimes(run.operations, recorded), run.plan, run.constants).seconds,
+    /** From the link's calibration and the recorded times of segments, but not of waits. */
+    predictedSeconds: predictUpdate(withMeasuredTimes(run.operations, recorded), run.plan, run.constants).seconds,
     /** Per update. It includes packet headers, and a sharded job's first all-gather. */
     bytesPerWeight: (firstNodeSentBytes() - bytesBefore) / updates / run.parameters,
   };
