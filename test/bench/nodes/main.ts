@@ -93,7 +93,9 @@ function describe({ nodes, ranksPerNode, bitsPerSecond, hayate, pytorch, timeRat
         `a node sends ${bytesPerWeight.toFixed(2)} bytes per weight`,
     ),
     ...(hayate.length > 1 && hayate[0]!.variant === 'Auto'
-      ? [`  ratio of Auto to the fastest: ${(hayate[0]!.seconds / Math.min(...hayate.map(({ seconds }) => seconds))).toFixed(2)}`]
+      ? [
+          `  ratio of Auto to the fastest: ${(hayate[0]!.seconds / Math.min(...hayate.map(({ seconds }) => seconds))).toFixed(2)}`,
+        ]
       : []),
     ...pytorch.map(
       ({ strategy, precision, bucketMiB, seconds }) =>

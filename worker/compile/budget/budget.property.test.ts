@@ -209,6 +209,27 @@ describe('memory budget', function () {
     }
   });
 
+  it('gives the same results on XLA for a deep model, whose layers share their segments @native', async () => {
+    const model: TrainingProgram['model'] = (tf) => {
+      const inputs = tf.input({ shape: [length], dtype: 'int32' });
+      let x = tf.layers.embedding({ inputDim: vocabularySize, outputDim: hiddenSize }).apply(inputs) as Node;
+      for (let block = 0; block < 32; block++)
+        x = tf.layers
+          .add()
+          .apply([x, tf.layers.dense({ units: hiddenSize, activation: 'tanh' }).apply(x) as Node]) as Node;
+      return tf.model({ inputs, outputs: tf.layers.dense({ units: vocabularySize }).apply(x) as Node });
+    };
+    const program = { ...languageModel('dense'), model, optimizer: () => ({ ...sgd(), clip: { globalNorm: 0.1 } }) };
+    const engine = await openTestEngine('xla');
+    try {
+      const actual = await train(engine, program, { singleRank: false, forwardSegments: 8, recomputation: 3 });
+      assert.ok(actual.training.captured.repeats);
+      assertClose(actual, await train(wasm, program), 1e-3);
+    } finally {
+      engine.dispose();
+    }
+  });
+
   it('holds frozen matrices only in bfloat16, in training and validation @native', async () => {
     const engine = await openTestEngine('xla', { precision: 'bfloat16' });
     try {

@@ -171,8 +171,14 @@ function allReduceGradients(
   const { step, source, middle } = outliner;
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = options ? planGradientBuffers(step, source.variables, segmentOf, options) : [];
-  const groups = Map.groupBy(buffers, ({ segment }) => (updates.needsGlobalNorm ? 'all' : segment));
-  const deferred = [...groups.values()].map((group) => deferredUpdate(outliner, updates, group, options!.worldSize));
+  // One update of all layers would take longer to compile than the rest of a deep model, whose layers can share one.
+  const hasNormSegment = updates.needsGlobalNorm && source.repeats !== undefined && buffers.length > 0;
+  const isOneUpdate = updates.needsGlobalNorm && !hasNormSegment;
+  const norm = hasNormSegment ? globalNorm(outliner, updates, buffers) : [];
+  const groups = Map.groupBy(buffers, ({ segment }) => (isOneUpdate ? 'all' : segment));
+  const deferred = [...groups.values()].map((group) =>
+    deferredUpdate(outliner, updates, group, { worldSize: options!.worldSize, followsNorm: hasNormSegment }),
+  );
   return {
     buckets: buffers.flatMap(({ buckets }) => buckets.map(({ bucket }) => bucket)),
     residents: buffers.map(({ value }) => ({ kind: 'gradients', value })),
@@ -188,7 +194,9 @@ function allReduceGradients(
     },
     receive(segments) {
       const due = Map.groupBy(deferred, ({ variables }) => Math.min(middle, firstUse(segments, variables)));
-      return segments.map((_, at) => (due.get(at) ?? []).flatMap(({ actions }) => actions));
+      const before = segments.map((_, at) => (due.get(at) ?? []).flatMap(({ actions }) => actions));
+      before.find((actions) => actions.length > 0)?.unshift(...norm);
+      return before;
     },
   };
 }
@@ -218,17 +226,31 @@ function applyLocally(
   }
 }
 
+/** Awaits all gradients, and stores their squared norm. */
+function globalNorm(outliner: Outliner, updates: WeightUpdates, buffers: readonly GradientBuffer[]): Action[] {
+  const segment = new SegmentBuilder(outliner.step);
+  const isTrained = ({ kind }: Variable) => kind === 'trained';
+  const tensors = buffers.flatMap((buffer) => {
+    if (buffer.members.every(({ variable }) => isTrained(variable))) return [segment.use(buffer.value)];
+    return unpackGradients(segment, buffer).flatMap(([variable, gradient]) => (isTrained(variable) ? [gradient] : []));
+  });
+  segment.assign(updates.squaredNorm!, segment.call('SquaredNorm', { tensors }, { shape: [], type: 'f32' }));
+  return [...buffers.flatMap((buffer) => waits(buffer)), outliner.addNode(segment, { role: 'update', layer: 1 })];
+}
+
+/** @param followsNorm whether {@link globalNorm} has run */
 function deferredUpdate(
   outliner: Outliner,
   updates: WeightUpdates,
   buffers: readonly GradientBuffer[],
-  worldSize: number,
+  { worldSize, followsNorm }: { worldSize: number; followsNorm: boolean },
 ): { variables: ValueId[]; actions: Action[] } {
   const segment = new SegmentBuilder(outliner.step);
   const gradients = buffers.flatMap((buffer) => unpackGradients(segment, buffer));
-  updates.apply(segment, gradients, worldSize);
+  updates.apply(segment, gradients, worldSize, followsNorm ? segment.use(updates.squaredNorm!) : undefined);
   const layer = Math.min(...gradients.map(([variable]) => variable.layer));
-  const actions = [...buffers.flatMap((buffer) => waits(buffer)), outliner.addNode(segment, { role: 'update', layer })];
+  const arrivals = followsNorm ? [] : buffers.flatMap((buffer) => waits(buffer));
+  const actions = [...arrivals, outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
 }
 

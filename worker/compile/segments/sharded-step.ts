@@ -90,7 +90,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   readonly #groupOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
   /** 1 if the accumulators hold earlier micro-batches. Ignoring their contents saves resetting them. */
   readonly #hasSums: ValueId | undefined;
-  /** The squared norm of each gradient, by variable index. */
+  /** The squared norm of each gradient group for a global norm, and otherwise of each gradient, by variable index. */
   readonly #norms: Omit<ShardedBuffer, 'axis'> | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
   #before: Action[][] | undefined;
@@ -125,7 +125,11 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${variable.kind}`);
     this.#gradients = [...groups.values()].map((group) => this.#planGradients(group, segmentOf(group[0]!)));
     this.#hasSums = accumulates ? this.#addAccumulator(1) : undefined;
-    const norms = { layer: 1, elements: source.variables.length, parts: [] };
+    const norms = {
+      layer: 1,
+      elements: (updates.needsGlobalNorm ? this.#gradients : source.variables).length,
+      parts: [],
+    };
     this.#norms = updates.needsNorms ? this.#addBucket(norms, 'f32') : undefined;
   }
 
@@ -263,11 +267,14 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   #reduceNorms(): Action[] {
     if (this.#norms === undefined) return [];
     const copies = this.#open();
-    const tensors = this.#outliner.source.variables.map((variable) =>
-      variable.kind === 'trained'
-        ? copies.call('SquaredNorm', { tensors: [this.#reduced(copies, variable)] }, { ...scalar, shape: [1] })
-        : fill(copies, [1], 0),
-    );
+    const normOf = ({ kind }: Variable, gradient: () => LocalId) =>
+      kind === 'trained'
+        ? copies.call('SquaredNorm', { tensors: [gradient()] }, { ...scalar, shape: [1] })
+        : fill(copies, [1], 0);
+    // The padding in a group's row is zero.
+    const tensors = this.#updates.needsGlobalNorm
+      ? this.#gradients.map((group) => normOf(group.packing.members[0]!.member, () => this.#reducedRow(copies, group)))
+      : this.#outliner.source.variables.map((variable) => normOf(variable, () => this.#reduced(copies, variable)));
     const { value } = this.#norms;
     copies.assign(value, copies.call('Concat', { tensors }, this.#outliner.step.typeOf(value), { axis: 0 }));
     return [this.#update(copies, 1), ...submit(this.#norms, true), ...wait(this.#norms, true)];

@@ -66,11 +66,14 @@ export class WeightUpdates {
     segment.assign(this.#lossIsFinite, segment.call('LogicalAnd', operands, flag));
   }
 
-  /** Updates each variable from its local gradient, which is a sum over `ranks` ranks. */
-  apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number): void {
+  /**
+   * Updates each variable from its local gradient, which is a sum over `ranks` ranks.
+   * @param knownNorm the squared global norm. Without it, `gradients` must be all that it is computed from.
+   */
+  apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number, knownNorm?: LocalId): void {
     const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === 'trained' ? [gradient] : []));
     const needsNorm = this.needsGlobalNorm && tensors.length > 0;
-    const globalNorm = needsNorm ? segment.call('SquaredNorm', { tensors }, scalar) : undefined;
+    const globalNorm = knownNorm ?? (needsNorm ? segment.call('SquaredNorm', { tensors }, scalar) : undefined);
     for (const [variable, gradient] of gradients) {
       const operands = { weights: segment.use(variable.value), gradient, squaredNorm: globalNorm };
       this.assign(
@@ -85,7 +88,8 @@ export class WeightUpdates {
   /** Updates the slots and returns the new `weights`. */
   optimize(segment: SegmentBuilder, variable: Variable, operands: Operands): LocalId {
     const call = this.#optimizerCall(segment, variable, operands);
-    if (this.squaredNorm !== undefined) segment.assign(this.squaredNorm, operands.squaredNorm!);
+    if (this.squaredNorm !== undefined && segment.use(this.squaredNorm) !== operands.squaredNorm)
+      segment.assign(this.squaredNorm, operands.squaredNorm!);
     const types = [operands.weights, ...call.inputs.slots].map((local) => segment.typeOf(local));
     const [updated, ...newSlots] = segment.callAll(call, types);
     this.#slots.get(variable.index)!.forEach((id, at) => segment.assign(id, newSlots[at] as LocalId));
