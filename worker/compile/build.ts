@@ -8,9 +8,10 @@ import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
-import type { Engine, ExecutableStore } from '../engine/engine.ts';
+import { computationOf, type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { formatBytes } from '../format.ts';
+import type { EvaluationGraph } from '../graph/capture.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
@@ -31,7 +32,7 @@ import { initialState, type StateInitializers, stateInitializers, stateLayout } 
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import type { PlannerOptions } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
-import type { EvaluationPlan } from './plan-evaluation.ts';
+import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
@@ -199,6 +200,18 @@ export async function planTraining(
         },
       }),
   };
+}
+
+/** Compiles another forward pass with the weights of a training step, such as that of a smaller validation batch. */
+export async function compileEvaluation(
+  { request, graph, gathers }: CompiledTraining,
+  traced: EvaluationGraph,
+  lossChunks: number,
+): Promise<EvaluationPlan> {
+  const target = targetOf(request.engine);
+  const ordered = orderEvaluation(traced, target, lossChunks, gathers);
+  await request.engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
+  return ordered.plan(graph, target.bytesOf);
 }
 
 function describeSegments({ nodes }: Graph, { steady }: Plan): string {

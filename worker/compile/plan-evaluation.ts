@@ -33,12 +33,17 @@ export interface OrderedEvaluation {
 /** Traces the evaluation of the model whose training step is the given graph. */
 export async function traceEvaluation(
   request: CaptureRequest<unknown>,
-  { variables, repeats, layerCount }: Graph,
+  trained: Graph,
   { compiler }: PlanTarget,
 ): Promise<EvaluationGraph> {
-  const options = { fusedAttention: compiler !== undefined, largeWeights: 'deferred', variables } as const;
-  const { graph, metrics } = await captureEvaluation({ ...request, ...options });
-  return { graph: repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph, metrics };
+  const options = { fusedAttention: compiler !== undefined, largeWeights: 'deferred' } as const;
+  const { graph, metrics } = await captureEvaluation({ ...request, ...options, variables: trained.variables });
+  return { graph: withRepeatsOf(trained, graph), metrics };
+}
+
+/** Another forward pass of a model has the equal blocks of its training step. */
+export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Graph {
+  return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }
 
 /** Orders validation. `lossChunks` has no effect if a metric needs all logits at once. */

@@ -3,11 +3,13 @@ import { override } from '../engine/override.ts';
 import { generator } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
 import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import { withDecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
 import { type FusedAttention, withFusedAttention } from '../engine/tfjs/layers/dot-product-attention.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
 import { ConfigurationError } from '../program/program-error.ts';
 import { paddingObstacle } from './batch-dependence.ts';
+import { CacheRecorder, type DecodingGraph, type DecodingShape, resizeToChunks, supportsCache } from './decoding.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { fuse } from './fuse.ts';
@@ -165,13 +167,39 @@ export async function captureEvaluation<P>(
         ...expertImbalance(routings, { objective, fed, batchSize: request.batchSize }),
       ]);
     });
-    const variables = request.variables.flatMap((variable) => {
-      const weight = recording.weights.find(({ name }) => name === variable.name);
-      if (weight === undefined) return [];
-      return [{ ...variable, value: weight.value, localGradient: weight.value, layer: weight.layer }];
-    });
+    const variables = usedVariables(recording, request.variables);
     const graph = finish(recording, { variables, feeds: feeds.list, outputs: [recording.valueOf(result.numbers)] });
     return { graph, metrics: result.metrics };
+  });
+}
+
+/** Traces one pass of decoding with a cache. Returns undefined if the model has a layer that cannot use one. */
+export async function captureDecoding<P>(
+  request: CaptureRequest<P> & Pick<Graph, 'variables'>,
+  shape: DecodingShape,
+): Promise<DecodingGraph | undefined> {
+  return capture(request, (session) => {
+    const { recording, model } = session;
+    if (!supportsCache(model)) return undefined;
+    resizeToChunks(model, shape.chunkLength);
+    const cache = new CacheRecorder(recording, shape, model.inputs[0]!.dtype === 'int32' ? 'int32' : 'float32');
+    const { result } = forward(session, () => {
+      const logits = withDecodingCache(cache, () => model.apply(cache.tokens, { training: false }) as Tensor);
+      recording.isLoss = true;
+      return recording.valueOf(tf.cast(tf.argMax(logits, -1), 'float32'));
+    });
+    const variables = usedVariables(recording, request.variables);
+    const graph = finish(recording, { variables, feeds: cache.feeds, outputs: [result, ...cache.outputs] });
+    return { graph, cache: cache.entries };
+  });
+}
+
+/** The variables of the training step that a forward pass has read. */
+function usedVariables(recording: Recording, trained: readonly Variable[]): Variable[] {
+  const weights = new Map(recording.weights.toReversed().map((weight) => [weight.name, weight]));
+  return trained.flatMap((variable) => {
+    const weight = weights.get(variable.name);
+    return weight ? [{ ...variable, value: weight.value, localGradient: weight.value, layer: weight.layer }] : [];
   });
 }
 

@@ -15,6 +15,9 @@ export interface CompletionOptions {
   tokenizer: Tokenizer;
   /** Only the last tokens of a prompt count if it is longer than a training sequence. */
   prompts: readonly string[];
-  /** Per prompt. Each token takes one forward pass on rank 0. */
+  /**
+   * Per prompt. Rank 0 decodes all prompts together with a key-value cache. If the model has a custom, recurrent or
+   * convolutional layer, each token of each prompt takes a whole forward pass instead.
+   */
   maxNewTokens: number;
 }

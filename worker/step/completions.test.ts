@@ -1,8 +1,14 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { peakBytes } from '../compile/budget/peak.ts';
 import { buildTraining } from '../compile/build.ts';
+import { planDecoder } from '../compile/plan-decoding.ts';
+import type { LayersModel } from '../engine/tf.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { isCausal } from '../hugging-face/config.ts';
+import { fromPretrained } from '../hugging-face/from-pretrained.ts';
+import { addSmolLm3, cases, fixture, start } from '../hugging-face/testing/fine-tune.ts';
 import type { CompletionOptions, TrainingProgram } from '../program/define.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
@@ -52,4 +58,58 @@ describe('completions of a long prompt with a chunked loss', function () {
     const engine = await openTestEngine('xla', { precision: 'bfloat16' });
     await checkChunkedDecoding(engine).finally(() => engine.dispose());
   });
+});
+
+describe('completions with a cache', function () {
+  this.timeout(300_000);
+  const trainedLength = 16;
+  const prompts = ['3', '9 4 17 5 22 8 1', '7 7 30 2 11 6 19 13 5 21'];
+  const maxNewTokens = 6;
+
+  /** The completions before training, and the kind of decoder. */
+  async function complete(name: string, engine: Engine, change = (model: LayersModel) => model) {
+    await addSmolLm3();
+    const { build } = await fromPretrained(fixture(name), { config: name === 'gpt2' ? {} : { max_position_embeddings: 64 } });
+    const rows = () => ({ numSamples: 2, x: new Int32Array(2 * trainedLength), y: new Int32Array(2 * trainedLength) });
+    const model: CompletionOptions['model'] = (tf, sequenceLength) => change(build(tf, { sequenceLength }));
+    const completions = () => ({ model, tokenizer, prompts, maxNewTokens });
+    const { training, state } = await start(
+      {
+        ...program,
+        model: (tf) => build(tf, { sequenceLength: trainedLength }),
+        data: rows,
+        validation: { data: rows, onStart: true, completions },
+      },
+      engine,
+    );
+    const decoder = await planDecoder(training, { model, maxNewTokens, prompts: prompts.length, promptLength: 10 });
+    const result = await trainSingleRank(training, { state, steps: 0 });
+    assert.ok(result.finished.measuredPeakBytes <= peakBytes(training));
+    return { kind: decoder.kind, samples: postedOf(result, 'completions')[0]!.samples };
+  }
+
+  /** The fixtures of the built-in programs compare whole forward passes, and the first tokens, with transformers. */
+  async function compare(name: string, engine: Engine): Promise<void> {
+    const withCustomLayer = (model: LayersModel) => {
+      model.layers.at(-1)!.getClassName = () => 'Custom';
+      return model;
+    };
+    const { kind, samples } = await complete(name, engine, withCustomLayer);
+    assert.equal(kind, 'uncached');
+    assert.deepEqual(await complete(name, engine), { kind: 'cached', samples });
+  }
+
+  const classOf = (name: string) => JSON.parse(readFileSync(fixture(`${name}/config.json`), 'utf8')).architectures[0];
+  const names = [...new Set(Object.values(cases).map(({ model }) => model))].filter((name) => isCausal(classOf(name)));
+  for (const name of names) {
+    const isQuick = ['gpt2', 'gemma3', 'qwen3_5_text', 'qwen3_moe'].includes(name);
+    it(`equal those of whole forward passes for ${name} ${isQuick ? '@integration' : '@long'}`, async () =>
+      compare(name, await openTestEngine('wasm')));
+  }
+
+  for (const name of ['llama3', 'qwen3_5_text', 'qwen3_moe'])
+    it(`equal them with XLA for ${name} ${name === 'llama3' ? '@native' : '@long'}`, async () => {
+      const engine = await openTestEngine('xla');
+      await compare(name, engine).finally(() => engine.dispose());
+    });
 });

@@ -1,98 +1,155 @@
 import { setImmediate } from 'node:timers/promises';
 import type { Completion } from '../checkpoint/history.ts';
 import type { CompiledTraining } from '../compile/build.ts';
-import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
-import { targetOf } from '../compile/plan-target.ts';
-import { computationOf } from '../engine/engine.ts';
-import type { CompletionOptions, LossFunction, TrainingProgram } from '../program/define.ts';
+import { type CachedDecoder, planDecoder, trainedLengthOf, type UncachedDecoder } from '../compile/plan-decoding.ts';
+import { elementsOf, type HostData } from '../engine/tensor.ts';
+import type { CompletionOptions } from '../program/define.ts';
 import { asProgramError } from '../program/program-error.ts';
 import type { Evaluator } from './evaluate.ts';
 import { trainStep } from './train-step.ts';
 
-/** Takes the place of the loss, so that only a token id leaves the device. `position` is one-hot, `[1, length]`. */
-const nextToken: LossFunction = (tf, position, logits) => {
-  // Reducing each row first lets the output head run in chunks.
-  const tokens = tf.cast(tf.argMax(logits, -1), 'float32');
-  return { sum: tf.sum(tf.mul(tokens, tf.reshape(tf.cast(position, 'float32'), tokens.shape))), count: 1 };
-};
+/** With `Full` sharding, each pass gathers all weights between pods, while every rank waits. */
+const maxFullyShardedSeconds = 60;
+const cutNote = ` [cut after ${maxFullyShardedSeconds} s: with sharding Full, each token gathers all weights]`;
 
-interface Decoder extends CompletionOptions {
-  /** Tokens of context. */
-  length: number;
-  plan: EvaluationPlan;
+/** Runs the decoder's graph, and returns its outputs. */
+type Pass = (feeds: readonly HostData[]) => HostData[];
+
+/**
+ * Takes the tokens of each sequence, or undefined for one that has ended. Returns the next token of each, or undefined
+ * while its prompt is still being read.
+ */
+type Predict = (sequences: readonly (readonly number[] | undefined)[]) => (number | undefined)[];
+
+interface Planned extends CompletionOptions {
+  decoder: CachedDecoder | UncachedDecoder;
 }
 
-/** Greedy decoding with the training weights. There is no key-value cache: each token takes one forward pass. */
+/** Greedy decoding with the training weights, on rank 0. */
 export class Completions {
   readonly #training: CompiledTraining;
   readonly #evaluator: Evaluator;
-  #decoder: Decoder | undefined;
+  readonly #clock: () => number;
+  #planned: Planned | undefined;
 
-  constructor(training: CompiledTraining, evaluator: Evaluator) {
+  /** @param clock monotonic milliseconds */
+  constructor(training: CompiledTraining, evaluator: Evaluator, clock: () => number) {
     this.#training = training;
     this.#evaluator = evaluator;
+    this.#clock = clock;
   }
 
   /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
-    this.#decoder ??= await this.#evaluator.whileCompiling(planDecoder(this.#training));
-    if (this.#decoder === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
-    const { tokenizer, prompts, maxNewTokens, length, plan } = this.#decoder;
-    const { context, close } = this.#evaluator.open(1, plan);
-    const predict = (tokens: readonly number[]) => {
-      const [x, position] = [new Int32Array(length), new Float32Array(length)];
-      x.set(tokens.slice(-length));
-      position[Math.min(tokens.length, length) - 1] = 1;
-      return trainStep(plan.schedule, context, [x, position], 0).read[0]?.data[0] as number;
+    this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
+    if (this.#planned === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
+    const { tokenizer, prompts, maxNewTokens, decoder } = this.#planned;
+    const deadlineMs =
+      this.#training.sharding.kind === 'Full' ? this.#clock() + 1000 * maxFullyShardedSeconds : Infinity;
+    const sequences = prompts.map((prompt) => {
+      const tokens = tokenizer.encode(prompt);
+      return { prompt, tokens, context: contextOf(tokens, this.#training), added: [] as number[], hasEnded: false };
+    });
+    // An embedding may be padded with rows that are not tokens.
+    const isEnd = (token: number) =>
+      token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token) || !(token < tokenizer.vocabSize);
+
+    const batchSize = decoder.kind === 'cached' ? decoder.batchSize : 1;
+    const { context, close } = this.#evaluator.open(batchSize, decoder.plan);
+    const { schedule, graph } = decoder.plan;
+    const readOrder = schedule.events.flatMap((event) => (event.kind === 'read' ? event.value : []));
+    const pass: Pass = (feeds) => {
+      const { read } = trainStep(schedule, context, feeds, 0);
+      return graph.outputs.map((value) => read[readOrder.indexOf(value)]!.data);
     };
     try {
-      const completions: Completion[] = [];
-      for (const prompt of prompts) {
-        const tokens = tokenizer.encode(prompt);
-        const promptText = tokenizer.decode(tokens);
-        for (let count = 0; count < maxNewTokens; count++) {
+      for (let first = 0; first < sequences.length; first += batchSize) {
+        const batch = sequences.slice(first, first + batchSize);
+        const predict = decoder.kind === 'cached' ? withCache(decoder, pass) : withoutCache(decoder, pass);
+        while (batch.some(({ hasEnded }) => !hasEnded) && this.#clock() < deadlineMs) {
           await setImmediate(); // lets a stop request arrive
           if (!this.#evaluator.joinBatch(isStopped)) return undefined;
-          const token = predict(tokens);
-          if (token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token)) break;
-          // An embedding may be padded with rows that are not tokens.
-          if (!(token < tokenizer.vocabSize)) break;
-          tokens.push(token);
+          const next = predict(batch.map((each) => (each.hasEnded ? undefined : [...each.context, ...each.added])));
+          for (const [row, sequence] of batch.entries()) {
+            const token = next[row];
+            if (token !== undefined) sequence.hasEnded = isEnd(token) || sequence.added.push(token) >= maxNewTokens;
+          }
         }
-        // Decoded with the prompt, because SentencePiece strips a leading space.
-        completions.push({ prompt, completion: tokenizer.decode(tokens).slice(promptText.length) });
       }
-      return (await this.#evaluator.awaitOthers(isStopped)) ? completions : undefined;
+      if (!(await this.#evaluator.awaitOthers(isStopped))) return undefined;
     } finally {
       close();
     }
+    return sequences.map(({ prompt, tokens, added, hasEnded }) => {
+      // Decoded with the prompt, because SentencePiece strips a leading space.
+      const text = tokenizer.decode([...tokens, ...added]).slice(tokenizer.decode(tokens).length);
+      return { prompt, completion: hasEnded ? text : text + cutNote };
+    });
   }
 }
 
-async function planDecoder({
-  request,
-  captured,
-  graph,
-  validation,
-  gathers,
-}: CompiledTraining): Promise<Decoder | undefined> {
-  const { engine, program, parameters } = request;
+/** The tokens of a prompt that the model sees. It needs at least one. */
+const contextOf = (tokens: readonly number[], training: CompiledTraining) =>
+  tokens.length === 0 ? [0] : tokens.slice(-trainedLengthOf(training));
+
+async function plan(training: CompiledTraining): Promise<Planned | undefined> {
+  const { program, parameters } = training.request;
   const options = await (async () => await program.validation?.completions?.(parameters))().catch((error: unknown) => {
     throw asProgramError('validation.completions', error);
   });
   if (options === undefined || options.prompts.length === 0) return undefined;
-  const { model, tokenizer, prompts, maxNewTokens } = options;
-  const longest = Math.max(...prompts.map((prompt) => tokenizer.encode(prompt).length)) + maxNewTokens;
-  const trainedLength = captured.values[captured.feeds[0]?.value ?? -1]?.shape[1] ?? longest;
-  const length = Math.min(trainedLength, 8 * Math.ceil(longest / 8));
-  const { optimizer, data } = program;
-  const decoding: TrainingProgram = { model: (tf) => model(tf, length), loss: nextToken, optimizer, data };
-  const example = { x: new Int32Array(length), y: new Float32Array(length) };
-  const target = targetOf(engine);
-  const traced = await traceEvaluation({ ...request, program: decoding, batchSize: 1, example }, captured, target);
-  // No chunk has more rows than one of validation, which the memory budget covers.
-  const chunkRows = Math.ceil((request.batchSize * trainedLength) / (validation?.evaluation.lossChunks ?? 1));
-  const ordered = orderEvaluation(traced, target, Math.ceil(length / chunkRows), gathers);
-  await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
-  return { ...options, length, plan: ordered.plan(graph, target.bytesOf) };
+  const { tokenizer, prompts } = options;
+  const promptLength = Math.max(...prompts.map((prompt) => contextOf(tokenizer.encode(prompt), training).length));
+  return { ...options, decoder: await planDecoder(training, { ...options, prompts: prompts.length, promptLength }) };
+}
+
+function withoutCache({ maxLength }: UncachedDecoder, pass: Pass): Predict {
+  return ([tokens = []]) => {
+    const x = new Int32Array(maxLength);
+    const position = new Float32Array(maxLength);
+    x.set(tokens.slice(-maxLength));
+    position[Math.min(tokens.length, maxLength) - 1] = 1;
+    return [pass([x, position])[0]![0]];
+  };
+}
+
+/** The cache stays on the host, so that a pass is an ordinary evaluation for every engine and sharding. */
+function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, pass: Pass): Predict {
+  const values = cache.map(({ shape }) => new Float32Array(elementsOf(shape)));
+  const cachedTokens = Array<number>(batchSize).fill(0);
+  return (sequences) => {
+    const chunks = cachedTokens.map((start, row) => sequences[row]?.slice(start, start + chunkLength) ?? []);
+    const x = new Int32Array(batchSize * chunkLength);
+    const isToken = new Float32Array(x.length);
+    const positions = x.map((_, at) =>
+      Math.min(maxLength - 1, cachedTokens[Math.floor(at / chunkLength)]! + (at % chunkLength)),
+    );
+    for (const [row, chunk] of chunks.entries()) {
+      x.set(chunk, row * chunkLength);
+      isToken.fill(1, row * chunkLength, row * chunkLength + chunk.length);
+    }
+    const outputs = pass([x, positions, isToken, ...values]);
+    const counts = chunks.map(({ length }) => length);
+    for (const [at, { kind, output }] of cache.entries()) {
+      if (kind === 'state') values[at]!.set(outputs[output]!);
+      else append(values[at]!, outputs[output] as Float32Array, counts, chunkLength);
+    }
+    return counts.map((count, row) => {
+      cachedTokens[row]! += count;
+      return cachedTokens[row] === sequences[row]?.length ? outputs[0]![row * chunkLength + count - 1] : undefined;
+    });
+  };
+}
+
+/** Shifts the first `counts[row]` tokens of each row of `chunks` into the end of that row of `past`. */
+function append(past: Float32Array, chunks: Float32Array, counts: readonly number[], chunkLength: number): void {
+  const rowSize = past.length / counts.length;
+  const tokenSize = chunks.length / counts.length / chunkLength;
+  for (const [row, count] of counts.entries()) {
+    const target = past.subarray(row * rowSize, (row + 1) * rowSize);
+    const end = (row * chunkLength + count) * tokenSize;
+    const added = chunks.subarray(end - Math.min(rowSize, count * tokenSize), end);
+    target.copyWithin(0, added.length);
+    target.set(added, rowSize - added.length);
+  }
 }

@@ -1,11 +1,10 @@
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises';
 import { shardingOf } from '../communication/schedule/sharding.ts';
-import type { CompiledTraining } from '../compile/build.ts';
-import { type EvaluationPlan, orderEvaluation, traceEvaluation } from '../compile/plan-evaluation.ts';
+import { type CompiledTraining, compileEvaluation } from '../compile/build.ts';
+import { type EvaluationPlan, traceEvaluation } from '../compile/plan-evaluation.ts';
 import { targetOf } from '../compile/plan-target.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
-import { computationOf } from '../engine/engine.ts';
 import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
 import { withBatchSize } from '../graph/model.ts';
 import type { MetricSum } from '../membership/generated/control.ts';
@@ -186,14 +185,10 @@ export class Evaluator {
     if (known !== undefined) return known;
     const { training, evaluation } = this.#options;
     const { request, data } = training;
-    const { engine } = request;
-    const target = targetOf(engine);
     const resized = withBatchSize({ ...request, example: data.example }, samples);
-    const traced = await traceEvaluation(resized, training.captured, target);
+    const traced = await traceEvaluation(resized, training.captured, targetOf(request.engine));
     const lossChunks = Math.ceil((evaluation.lossChunks * samples) / request.batchSize);
-    const ordered = orderEvaluation(traced, target, lossChunks, training.gathers);
-    await engine.compiler?.compile(ordered.graph.nodes.map(computationOf), request.compilation ?? {});
-    const planned = ordered.plan(training.graph, target.bytesOf);
+    const planned = await compileEvaluation(training, traced, lossChunks);
     this.#planned.set(samples, planned);
     return planned;
   }

@@ -1,7 +1,8 @@
 import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
-import { dotProductAttention } from './dot-product-attention.ts';
+import { decodingCache } from './decoding-cache.ts';
+import { cachedAttention, dotProductAttention } from './dot-product-attention.ts';
 import type { MultiHeadAttentionOptions } from './multi-head-attention.ts';
 import { rotate } from './rotary.ts';
 
@@ -24,6 +25,11 @@ export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
     const [q, k, v, positions] = inputs as [tf.Tensor4D, tf.Tensor4D, tf.Tensor4D, tf.Tensor?];
     const [batchSize, length, , headDim] = q.shape;
     const { rotary, maxDocuments, slidingWindow = Infinity, scale = headDim ** -0.5, dropout = 0 } = this.options;
+    const cache = decodingCache();
+    if (cache !== undefined) {
+      const call = { q, k, v, scale, window: slidingWindow, layerName: this.name };
+      return tf.reshape(cachedAttention(cache, call, rotary), [batchSize, length, -1]);
+    }
     const y = dotProductAttention({
       q: rotary ? rotate(q, rotary) : q,
       k: rotary ? rotate(k, rotary) : k,

@@ -1,4 +1,6 @@
 import * as tf from '@tensorflow/tfjs-core';
+import type { DecodingCache } from './decoding-cache.ts';
+import { type Rotary, rotate } from './rotary.ts';
 
 export interface AttentionCall {
   /** `[batchSize, queries, heads, headDim]`. */
@@ -42,7 +44,28 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
   return fused?.(call) ?? plainAttention(call);
 }
 
-function plainAttention(call: AttentionCall): tf.Tensor {
+/**
+ * Causal attention of a chunk to itself and to the cached tokens before it. Keys are cached without their rotation:
+ * scores depend only on distances, so every chunk can be rotated as if it followed a full cache.
+ */
+export function cachedAttention(
+  cache: DecodingCache,
+  { q, k, v, scale, window, layerName }: Pick<AttentionCall, 'q' | 'k' | 'v' | 'scale' | 'window' | 'layerName'>,
+  rotary: Rotary | undefined,
+): tf.Tensor {
+  const past = Math.min(cache.maxLength, window ?? Infinity) - 1;
+  const keys = cache.withPast(k, past) as tf.Tensor4D;
+  const operands = {
+    q: rotary ? rotate(q, rotary, past) : q,
+    k: rotary ? rotate(keys, rotary) : keys,
+    v: cache.withPast(v, past) as tf.Tensor4D,
+  };
+  const visibility = { causal: true, positions: cache.positions, window: past + 1, mask: undefined };
+  return plainAttention({ ...operands, ...visibility, scale, dropout: 0, layerName }, past);
+}
+
+/** @param past the keys before that of the first query */
+function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   const { q, k, v, mask, scale, dropout } = call;
   const [batchSize, queries, heads, headDim] = q.shape;
   const [, keys, keyValueHeads] = k.shape;
@@ -51,7 +74,7 @@ function plainAttention(call: AttentionCall): tf.Tensor {
   const swapHeads = (x: tf.Tensor) => tf.transpose(x, [0, 2, 1, 3]);
   const products = tf.matMul(grouped(swapHeads(tf.mul(q, scale))), grouped(swapHeads(k)), false, true);
   const scores = tf.reshape(products, [batchSize, heads, queries, keys]);
-  const visible = visibleKeys(call);
+  const visible = visibleKeys(call, past);
   const weights = tf.softmax(visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores);
   const mixed = tf.matMul(grouped(dropout > 0 ? tf.dropout(weights, dropout) : weights), grouped(swapHeads(v)));
   const y = tf.reshape(mixed, [batchSize, heads, queries, headDim]);
@@ -59,21 +82,22 @@ function plainAttention(call: AttentionCall): tf.Tensor {
 }
 
 /** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
-function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall): tf.Tensor | undefined {
+function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall, past: number): tf.Tensor | undefined {
   const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
   if (!causal) return unpadded;
-  const indices = (length: number) => tf.tensor1d(Float32Array.from({ length }, (_, index) => index));
-  const past = tf.cast(tf.greaterEqual(tf.reshape(indices(q.shape[1]), [-1, 1]), indices(k.shape[1])), 'float32');
-  const visible = unpadded ? tf.mul(unpadded, past) : past;
+  const indices = (length: number, first = 0) => Int32Array.from({ length }, (_, index) => first + index);
+  const queryIndices = indices(q.shape[1], past);
+  const keyIndices = indices(k.shape[1]);
+  const floats = (values: Int32Array) => tf.tensor1d(Float32Array.from(values));
+  const earlier = tf.cast(tf.greaterEqual(tf.reshape(floats(queryIndices), [-1, 1]), floats(keyIndices)), 'float32');
+  const visible = unpadded ? tf.mul(unpadded, earlier) : earlier;
   if (positions === undefined && window === undefined) return visible;
   // Integers, since mixed precision would round large floats.
-  const integers = tf.tensor1d(
-    Int32Array.from({ length: k.shape[1] }, (_, index) => index),
-    'int32',
-  );
+  const keys = tf.tensor1d(keyIndices, 'int32');
+  const queries = past === 0 ? keys : tf.tensor1d(queryIndices, 'int32');
   const within = (distances: tf.Tensor) => {
-    const firstKeys = tf.reshape(tf.sub(integers, distances), [-1, 1, q.shape[1], 1]);
-    return tf.cast(tf.greaterEqual(integers, firstKeys), 'float32');
+    const firstKeys = tf.reshape(tf.sub(queries, distances), [-1, 1, q.shape[1], 1]);
+    return tf.cast(tf.greaterEqual(keys, firstKeys), 'float32');
   };
   const inDocument = positions ? tf.mul(visible, within(positions)) : visible;
   return window === undefined ? inDocument : tf.mul(inDocument, within(tf.scalar(window - 1, 'int32')));

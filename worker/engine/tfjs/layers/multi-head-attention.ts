@@ -1,7 +1,8 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
-import { dotProductAttention } from './dot-product-attention.ts';
+import { decodingCache } from './decoding-cache.ts';
+import { cachedAttention, dotProductAttention } from './dot-product-attention.ts';
 import { kerasMaskOf } from './keras-masks.ts';
 import { type Adapter, createAdapter, type LoraOptions } from './lora.ts';
 import { createRmsNorm, type Normalization } from './rms-normalization.ts';
@@ -116,9 +117,11 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     const [q, k, v] = this.projectInputs(x, context, training) as QueryKeyValue;
     const heads = (rows: tf.Tensor, of: tf.Tensor) =>
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
+    const cache = decodingCache();
+    const length = cache?.maxLength ?? x.shape[1]!;
     const positioned = (which: 'q' | 'k', tensor: tf.Tensor4D) => {
       const normalized = (this.norms.get(which)?.(tensor) ?? tensor) as tf.Tensor4D;
-      return rotary ? rotate(normalized, rotary) : normalized;
+      return rotary && !cache ? rotate(normalized, rotary) : normalized;
     };
     // Rotary scores depend only on distances, so the positions of a packed document need no shift.
     const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
@@ -128,31 +131,32 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     const [queries, gates] = this.options.outputGate
       ? (tf.split(tf.reshape(projected, [-1, 2 * this.headDim]), 2, 1) as [tf.Tensor, tf.Tensor])
       : [projected];
-    const attended = dotProductAttention({
-      q: this.withTemperature(positioned('q', heads(queries, x)), positions),
+    const call = {
+      q: this.withTemperature(positioned('q', heads(queries, x)), cache?.positions ?? positions, length),
       k: positioned('k', heads(this.adapt('k', context, k, training), context)),
       v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
       ...(positions && { positions, maxDocuments: this.options.maxDocuments }),
       causal,
-      window: slidingWindow < x.shape[1]! ? slidingWindow : undefined,
+      window: slidingWindow < length ? slidingWindow : undefined,
       scale: this.options.scale ?? this.headDim ** -0.5,
       dropout: training ? dropout : 0,
       layerName: this.name,
-    });
+    };
+    const attended = cache ? cachedAttention(cache, call, rotary) : dotProductAttention(call);
     const y = gates ? tf.mul(attended, tf.sigmoid(heads(gates, x))) : attended;
     return tf.reshape(this.adapt('output', y, this.projectOutput(y), training), x.shape);
   }
 
-  private withTemperature(q: tf.Tensor4D, positions: tf.Tensor | undefined): tf.Tensor4D {
-    const [{ beta = 0, period = Infinity } = {}, length] = [this.options.temperature, q.shape[1]];
+  private withTemperature(q: tf.Tensor4D, positions: tf.Tensor | undefined, length: number): tf.Tensor4D {
+    const { beta = 0, period = Infinity } = this.options.temperature ?? {};
     if (length <= period) return q;
     const factors = tf.tensor1d(
       new Float32Array(length).map((_, at) => 1 + beta * Math.log1p(Math.floor(at / period))),
     );
     return tf.mul(
       q,
-      tf.reshape(positions ? tf.gather(factors, tf.reshape(positions, [-1])) : factors, [-1, length, 1, 1]),
+      tf.reshape(positions ? tf.gather(factors, tf.reshape(positions, [-1])) : factors, [-1, q.shape[1], 1, 1]),
     );
   }
 

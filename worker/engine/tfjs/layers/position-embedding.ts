@@ -1,6 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+import { decodingCache } from './decoding-cache.ts';
 
 export interface PositionEmbeddingOptions extends LayerOptions {
   /** Rows of the table, as Hugging Face's `max_position_embeddings`. Default: the input's length. */
@@ -25,6 +26,8 @@ export class PositionEmbedding extends ConfiguredLayer<PositionEmbeddingOptions>
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
     const table = this.embeddings.read();
+    const positions = decodingCache()?.positions;
+    if (positions) return tf.add(x, tf.reshape(tf.gather(table, tf.reshape(positions, [-1])), x.shape));
     return tf.add(x, x.shape[1] === table.shape[0] ? table : tf.slice(table, [0, 0], x.shape.slice(1)));
   }
 }

@@ -10,12 +10,13 @@ export type Rotary = { theta: number } | { frequencies: readonly number[]; scale
 /**
  * Rotary position embedding (Su et al., 2021) of `[batchSize, length, heads, headDim]`. As in Hugging Face's
  * `rotate_half`, the first half of the rotated features is paired with the second.
+ * @param first the position of the first token
  */
-export function rotate(x: tf.Tensor4D, rotary: Rotary): tf.Tensor4D {
+export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   const [, length, , headDim] = x.shape;
   const pairs = 'theta' in rotary ? headDim / 2 : rotary.frequencies.length;
-  const table = (data: Float32Array) => tf.tensor(data, [length, 1, pairs]);
-  const [cos, sin] = tablesOf(rotary, length, pairs).map(table) as [tf.Tensor, tf.Tensor];
+  const table = (data: Float32Array) => tf.tensor(first === 0 ? data : data.slice(first * pairs), [length, 1, pairs]);
+  const [cos, sin] = tablesOf(rotary, first + length, pairs).map(table) as [tf.Tensor, tf.Tensor];
   const sizes = [pairs, pairs, headDim - 2 * pairs].filter((size) => size > 0);
   const [real, imaginary, ...rest] = tf.split(x, sizes, 3) as [tf.Tensor, tf.Tensor];
   return tf.concat<tf.Tensor4D>(

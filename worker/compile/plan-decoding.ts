@@ -1,0 +1,140 @@
+import { computationOf } from '../engine/engine.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import { captureDecoding } from '../graph/capture.ts';
+import type { CacheEntry, DecodingShape } from '../graph/decoding.ts';
+import { GraphError } from '../graph/graph-error.ts';
+import type { CompletionOptions, LossFunction, TrainingProgram } from '../program/define.ts';
+import { ProgramError } from '../program/program-error.ts';
+import { plannedPeakBytes } from './budget/peak.ts';
+import { type CompiledTraining, compileEvaluation } from './build.ts';
+import { type EvaluationPlan, traceEvaluation, withRepeatsOf } from './plan-evaluation.ts';
+import { targetOf } from './plan-target.ts';
+
+/** Decodes several sequences in chunks. See `DecodingGraph`. */
+export interface CachedDecoder extends DecodingShape {
+  kind: 'cached';
+  plan: EvaluationPlan;
+  cache: readonly CacheEntry[];
+}
+
+/** Decodes one sequence with any model. Its feeds are the last `maxLength` tokens and a one-hot position. */
+export interface UncachedDecoder {
+  kind: 'uncached';
+  plan: EvaluationPlan;
+  maxLength: number;
+}
+
+export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxNewTokens'> {
+  prompts: number;
+  /** Tokens of the longest prompt, at most {@link trainedLengthOf}. */
+  promptLength: number;
+}
+
+/** The cache is in host memory, which the pod's request does not cover beyond its allowance for the runtime. */
+const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
+
+/**
+ * A pass reads all weights, however few tokens it has. That takes about as long as computing this many tokens. Gathering
+ * sharded weights takes longer still.
+ */
+const tokensPerWeightRead = { cpu: 48, gpu: 256 };
+const gatherSlowdown = 64;
+
+/** Infinity if the model's input is not a sequence. */
+export function trainedLengthOf({ captured }: CompiledTraining): number {
+  return captured.values[captured.feeds[0]?.value ?? -1]?.shape[1] ?? Infinity;
+}
+
+/** Compiles the fastest decoder that stays within the predicted peak of the job. */
+export async function planDecoder(
+  training: CompiledTraining,
+  request: DecodingRequest,
+): Promise<CachedDecoder | UncachedDecoder> {
+  const freeBytes = plannedPeakBytes(training) - training.plan.baseBytes;
+  let shape = fastestShape(training, request);
+  for (;;) {
+    const traced = await traceDecoding(training, request, shape);
+    if (traced === undefined) return await planUncached(training, request);
+    const { graph, cache } = traced;
+    const cacheBytes = cache.reduce((sum, entry) => sum + 4 * elementsOf(entry.shape), 0);
+    let share = Math.min(freeBytes, maxCacheBytes[training.device]) / cacheBytes;
+    if (share >= 1) {
+      const plan = await compileEvaluation(
+        training,
+        { graph: withRepeatsOf(training.captured, graph), metrics: [] },
+        1,
+      );
+      if (plan.extraBytes <= freeBytes) return { kind: 'cached', ...shape, plan, cache };
+      training.request.engine.compiler?.unload(plan.graph.nodes.map(computationOf));
+      share = freeBytes / plan.extraBytes;
+    }
+    const { batchSize, chunkLength } = shape;
+    if (batchSize > 1) shape = { ...shape, batchSize: Math.max(1, Math.floor(share * batchSize)) };
+    else if (chunkLength > 1 && cacheBytes < Math.min(freeBytes, maxCacheBytes[training.device]))
+      shape = { ...shape, chunkLength: Math.max(1, Math.floor((share * chunkLength) / 2)) };
+    else return await planUncached(training, request);
+  }
+}
+
+/**
+ * One graph serves both the prompts and the new tokens, since a second would have to be traced and compiled too. With
+ * chunks of C tokens, it runs promptLength / C + maxNewTokens times, and each pass costs a fixed time plus its tokens.
+ */
+function fastestShape(
+  training: CompiledTraining,
+  { prompts, promptLength, maxNewTokens }: DecodingRequest,
+): DecodingShape {
+  const isGathered = training.gathers?.groups.some(({ perUse }) => perUse.length > 0) === true;
+  const fixedTokens = tokensPerWeightRead[training.device] * (isGathered ? gatherSlowdown : 1);
+  const fastest = Math.sqrt((promptLength * fixedTokens) / (maxNewTokens * prompts));
+  const limit = Math.min(promptLength, headRowsOf(training) / prompts);
+  const chunkLength = Math.max(1, Math.floor(Math.min(limit, Math.ceil(fastest))));
+  return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
+}
+
+/** The most rows of logits that validation holds at once, which the memory budget covers. */
+function headRowsOf(training: CompiledTraining): number {
+  const { request, validation } = training;
+  return Math.ceil((request.batchSize * trainedLengthOf(training)) / (validation?.evaluation.lossChunks ?? 1));
+}
+
+/** Undefined if the model cannot use a cache. */
+async function traceDecoding(training: CompiledTraining, { model }: DecodingRequest, shape: DecodingShape) {
+  const { request, captured } = training;
+  const program: TrainingProgram = { ...request.program, model: (tf) => model(tf, shape.maxLength) };
+  const options = { fusedAttention: request.engine.compiler !== undefined, largeWeights: 'deferred' } as const;
+  try {
+    return await captureDecoding({ ...request, ...options, program, variables: captured.variables }, shape);
+  } catch (error) {
+    // The model may have no positions beyond those that it trains on.
+    if (shape.maxLength > trainedLengthOf(training) && isModelError(error)) return undefined;
+    throw error;
+  }
+}
+
+const isModelError = (error: unknown) => error instanceof GraphError || error instanceof ProgramError;
+
+/** Takes the place of the loss, so that only a token id leaves the device. `position` is one-hot, `[1, length]`. */
+const nextToken: LossFunction = (tf, position, logits) => {
+  // Reducing each row first lets the output head run in chunks.
+  const tokens = tf.cast(tf.argMax(logits, -1), 'float32');
+  return { sum: tf.sum(tf.mul(tokens, tf.reshape(tf.cast(position, 'float32'), tokens.shape))), count: 1 };
+};
+
+async function planUncached(
+  training: CompiledTraining,
+  { model, promptLength, maxNewTokens }: DecodingRequest,
+): Promise<UncachedDecoder> {
+  const { request, captured } = training;
+  const maxLength = Math.min(trainedLengthOf(training), 8 * Math.ceil((promptLength + maxNewTokens) / 8));
+  const { optimizer, data } = request.program;
+  const program: TrainingProgram = { model: (tf) => model(tf, maxLength), loss: nextToken, optimizer, data };
+  const example = { x: new Int32Array(maxLength), y: new Float32Array(maxLength) };
+  const traced = await traceEvaluation(
+    { ...request, program, batchSize: 1, example },
+    captured,
+    targetOf(request.engine),
+  );
+  const lossChunks = Math.max(1, Math.ceil(maxLength / headRowsOf(training)));
+  return { kind: 'uncached', maxLength, plan: await compileEvaluation(training, traced, lossChunks) };
+}

@@ -1,0 +1,122 @@
+import { type LayersModel, type Tensor, tf } from '../engine/tf.ts';
+import type { DecodingCache } from '../engine/tfjs/layers/decoding-cache.ts';
+import type { Feed, Graph, ValueId } from './graph.ts';
+import { leafLayers } from './layers.ts';
+import type { Recording } from './recording.ts';
+
+export interface DecodingShape {
+  /** The sequences that are decoded together. */
+  batchSize: number;
+  /** The tokens of each sequence in one pass. */
+  chunkLength: number;
+  /** The most tokens of a sequence. The model is built for this length. */
+  maxLength: number;
+}
+
+/** An entry of the cache. It is a feed of the graph, and an output tells how it changes. */
+export interface CacheEntry {
+  /** `past` is `[batchSize, tokens, …]`, and its output has the chunk's tokens. That of a `state` replaces it. */
+  kind: 'past' | 'state';
+  shape: readonly number[];
+  /** An index into the graph's outputs. */
+  output: number;
+}
+
+/**
+ * One pass of greedy decoding. Its feeds are the tokens, their positions, 1 for each that is not padding, and the cache.
+ * Its first output has the most likely token after each. All of those but the cache are `[batchSize, chunkLength]`.
+ */
+export interface DecodingGraph {
+  graph: Graph;
+  cache: readonly CacheEntry[];
+}
+
+/** Layers that treat each token alone, or that use the {@link DecodingCache}. */
+const cachingLayers = new Set([
+  ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
+    ' ',
+  ),
+  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead'.split(' '),
+  ...'PositionEmbedding CausalAttention GatedDeltaRule'.split(' '),
+]);
+
+/** Whether a model gives the same logits for chunks with a cache as for whole sequences. Custom layers may not. */
+export function supportsCache(model: LayersModel): boolean {
+  const [input, ...others] = model.inputs;
+  if (others.length > 0 || input?.shape.length !== 2 || model.outputs.length > 1) return false;
+  return leafLayers(model).every((layer) => {
+    const { causal, maskZero, targetShape, axis } = layer.getConfig();
+    switch (layer.getClassName()) {
+      case 'MultiHeadAttention':
+        return causal === true && layer.inboundNodes.every(({ inputTensors }) => inputTensors.length === 1);
+      case 'Embedding':
+        return !maskZero;
+      case 'Reshape':
+        return (targetShape as number[])[0] === input.shape[1];
+      case 'LayerNormalization':
+        return [axis].flat().every((each) => each === -1 || Number(each) > 1);
+      default:
+        return cachingLayers.has(layer.getClassName());
+    }
+  });
+}
+
+/** Lets a model take chunks. It was built for whole sequences, whose length selects LongRoPE's frequencies. */
+export function resizeToChunks(model: LayersModel, chunkLength: number): void {
+  for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
+    Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });
+}
+
+/** Turns the uses of the cache into feeds and outputs of a graph. */
+export class CacheRecorder implements DecodingCache {
+  readonly maxLength: number;
+  readonly tokens: Tensor;
+  readonly positions: Tensor;
+  readonly isToken: Tensor;
+  readonly feeds: Feed[] = [];
+  /** All but the first output of the graph. */
+  readonly outputs: ValueId[] = [];
+  readonly entries: CacheEntry[] = [];
+  readonly #recording: Recording;
+  /** Layers may share their keys and values. */
+  readonly #pastOf = new Map<string, ValueId>();
+
+  constructor(
+    recording: Recording,
+    { batchSize, chunkLength, maxLength }: DecodingShape,
+    tokenType: 'int32' | 'float32',
+  ) {
+    this.#recording = recording;
+    this.maxLength = maxLength;
+    this.tokens = this.#feed('x', [batchSize, chunkLength], tokenType);
+    this.positions = this.#feed('positions', [batchSize, chunkLength], 'int32');
+    this.isToken = this.#feed('isToken', [batchSize, chunkLength], 'float32');
+  }
+
+  withPast(x: Tensor, count: number): Tensor {
+    if (count === 0) return x;
+    const key = `${this.#recording.valueOf(x)} ${count}`;
+    if (!this.#pastOf.has(key)) {
+      const past = this.#feed('cache', x.shape.with(1, count), 'float32');
+      this.#addEntry('past', past.shape, x);
+      this.#pastOf.set(key, this.#recording.valueOf(past));
+    }
+    return tf.concat([this.#recording.tensorOf(this.#pastOf.get(key)!), x], 1);
+  }
+
+  recur(shape: number[], update: (state: Tensor) => Tensor): void {
+    this.#addEntry('state', shape, update(this.#feed('cache', shape, 'float32')));
+  }
+
+  #feed(name: string, shape: number[], dtype: 'int32' | 'float32'): Tensor {
+    const tensor = this.#recording.feed(shape, dtype);
+    this.feeds.push({ part: 'x', name, value: this.#recording.valueOf(tensor) });
+    return tensor;
+  }
+
+  #addEntry(kind: CacheEntry['kind'], shape: readonly number[], result: Tensor): void {
+    const value = this.#recording.valueOf(result);
+    if (!this.outputs.includes(value)) this.outputs.push(value);
+    this.entries.push({ kind, shape, output: 1 + this.outputs.indexOf(value) });
+  }
+}
