@@ -240,8 +240,8 @@ const decimals = {
     .describe('Global norm of the gradients before clip.globalNorm, with the XLA engine.'),
   stepSeconds: decimal.optional(),
   remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
-  firstStepSeconds: decimal.optional().describe('Elapsed time of the first step after compilation, while it runs.'),
-  initialValidationSeconds: decimal.optional().describe('Elapsed time of the validation of step 0, while it runs.'),
+  firstStepSeconds: decimal.optional().describe("Elapsed time of the attempt's first step, while it runs."),
+  validationSeconds: decimal.optional().describe('Elapsed time of a validation with its completions, while it runs.'),
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
@@ -262,6 +262,13 @@ export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   ...decimals,
+  timeToFirstStep: z
+    .record(z.string(), decimal)
+    .optional()
+    .describe(
+      "Seconds from the start of rank 0's attempt to the end of its first step, by what it waited for: starting, data, planning, compiling, connecting, downloading, loading, validating and firstStep.",
+    ),
+  resumedFrom: z.string().max(1024).optional().describe('The checkpoint or in-memory snapshot that the attempt resumed from.'),
   validation: validation.optional().describe('Latest validation metrics.'),
   best: validation.optional().describe('Validation metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),

@@ -227,9 +227,14 @@ export const workerReport = z.object({
   saving: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
   loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
-  /** Elapsed time of the first step after compilation, while it runs. */
+  /** Elapsed time of the attempt's first step, while it runs. */
   firstStepSeconds: z.number().optional(),
-  initialValidationSeconds: z.number().optional(),
+  /** Elapsed time of a validation with its completions, while it runs. */
+  validationSeconds: z.number().optional(),
+  /** Seconds by {@link StartupPhase}, once the attempt's first step has ended. */
+  timeToFirstStep: z.record(z.string(), z.number()).optional(),
+  /** The checkpoint or in-memory snapshot from which the attempt resumed, in words. */
+  resumedFrom: z.string().optional(),
   initialWeights,
   data,
   loss: z.number().optional(),
@@ -262,6 +267,31 @@ export const workerReport = z.object({
   weightsDigest: z.string().optional(),
 });
 export type WorkerReport = z.output<typeof workerReport>;
+
+/** What rank 0 waits for from the start of an attempt to the end of its first step, with the name for users. */
+export const startupPhases = {
+  starting: 'starting',
+  data: 'reading the data',
+  planning: 'planning',
+  compiling: 'compiling',
+  connecting: 'connecting the ranks',
+  downloading: 'downloading',
+  loading: 'loading',
+  validating: 'validating',
+  firstStep: 'the step',
+} as const;
+export type StartupPhase = keyof typeof startupPhases;
+
+/** Such as `first step after 27 s: starting 2.1 s, compiling 19 s, the step 5.9 s`. It omits phases below 50 ms. */
+export function describeStartup(secondsByPhase: Readonly<Partial<Record<string, number>>>): string {
+  const text = (seconds: number) => `${Number(seconds.toFixed(seconds < 10 ? 1 : 0))} s`;
+  const total = Object.values(secondsByPhase).reduce((sum: number, seconds = 0) => sum + seconds, 0);
+  const parts = Object.entries(startupPhases).flatMap(([phase, name]) => {
+    const seconds = secondsByPhase[phase] ?? 0;
+    return seconds < 0.05 ? [] : `${name} ${text(seconds)}`;
+  });
+  return `first step after ${text(total)}: ${parts.join(', ')}`;
+}
 
 export function describeTransfer({ kind }: Transfer): string {
   if (kind === undefined) return 'downloading the weights';

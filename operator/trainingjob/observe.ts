@@ -10,7 +10,7 @@ import {
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import { isOfStartup, type Network, type ReportedValidation, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import { isOfStartup, startupPhases, type Network, type ReportedValidation, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
@@ -171,6 +171,8 @@ function reported(report: WorkerReport): Reported {
       step,
       totalSteps,
       ...mapDecimals(report, decimal),
+      ...(report.timeToFirstStep && { timeToFirstStep: phasesOf(report.timeToFirstStep) }),
+      ...(report.resumedFrom !== undefined && { resumedFrom: report.resumedFrom.slice(0, 1024) }),
       ...(validation === undefined ? {} : { validation: inDecimals(validation) }),
       ...(best === undefined ? {} : { best: inDecimals(best) }),
       ...(stoppedEarly === undefined ? {} : { stoppedEarly: stoppedEarly.slice(0, 1024) }),
@@ -190,6 +192,11 @@ function reported(report: WorkerReport): Reported {
 
 function inDecimals({ step, metrics }: ReportedValidation) {
   return { step, metrics: Object.fromEntries(Object.entries(metrics).map(([name, n]) => [name, decimal(n)])) };
+}
+
+function phasesOf(seconds: NonNullable<WorkerReport['timeToFirstStep']>) {
+  const known = Object.entries(seconds).filter(([phase]) => Object.hasOwn(startupPhases, phase));
+  return Object.fromEntries(known.map(([phase, each]) => [phase, decimal(each)]));
 }
 
 function peaksOf({ predictedBytes, measuredBytes, deviceBytes }: NonNullable<WorkerReport['memory']>) {

@@ -64,7 +64,6 @@ export interface BuildSummary {
   monitor?: Monitor;
   /** Whether the program validates periodically, and so stores its best model. */
   savesBest?: boolean;
-  validatesOnStart?: boolean;
   hasCallbacks?: boolean;
 }
 

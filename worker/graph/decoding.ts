@@ -45,7 +45,7 @@ export function supportsCache(model: LayersModel): boolean {
   const [input, ...others] = model.inputs;
   if (others.length > 0 || input?.shape.length !== 2 || model.outputs.length > 1) return false;
   return leafLayers(model).every((layer) => {
-    const { causal, maskZero, targetShape, axis } = layer.getConfig();
+    const { causal, maskZero, targetShape, axis, cropping } = layer.getConfig();
     switch (layer.getClassName()) {
       case 'MultiHeadAttention':
         return causal === true && layer.inboundNodes.every(({ inputTensors }) => inputTensors.length === 1);
@@ -53,6 +53,8 @@ export function supportsCache(model: LayersModel): boolean {
         return !maskZero;
       case 'Reshape':
         return (targetShape as number[])[0] === input.shape[1];
+      case 'Cropping2D':
+        return String((cropping as number[][])[0]) === '0,0';
       case 'LayerNormalization':
         return [axis].flat().every((each) => each === -1 || Number(each) > 1);
       default:

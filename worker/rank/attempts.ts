@@ -19,7 +19,8 @@ export class Attempts {
 
   constructor(context: Context) {
     this.#context = context;
-    this.#telemetry = new Telemetry(context);
+    // The clock starts with the process.
+    this.#telemetry = new Telemetry(context, 0);
   }
 
   get current(): number {

@@ -53,8 +53,9 @@ export async function withNewestSnapshot(
         throw new WorkerError({ class: 'peerLost', reason: 'PeerLost', message, blamedRank: newest.rank }, { cause });
       });
   }
-  log.info(`resuming from the in-memory snapshot of step ${counters.step} of rank ${newest.rank}`);
-  return { ...restored, state: { ...restored.state, decayShift: undefined, ...counters }, history, identity: stored };
+  const resumedFrom = `the in-memory snapshot of step ${counters.step} of rank ${newest.rank}`;
+  log.info(`resuming from ${resumedFrom}`);
+  return { ...restored, state: { ...restored.state, decayShift: undefined, ...counters }, history, resumedFrom, identity: stored };
 }
 
 /** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { ignoredSettings, type Warning } from '@hayate/crds/warnings.ts';
-import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type StartupPhase, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
@@ -165,6 +165,7 @@ class Attempt {
     const { telemetry, retained, build, open } = this.#resources;
     const { compute } = build;
     const built = await this.#failure.race(build.building);
+    telemetry.enter('connecting');
     group.coordinator?.offerExecutables(retained.executables);
     this.#context.log.info('joined the process group and built the model');
     const backend = await openBackend(this.#context, {
@@ -183,7 +184,8 @@ class Attempt {
       return { saver: this.#saver, shards: this.#shards };
     };
     const onDownload = (download: Transfer) => this.#onReport({ kind: 'progress', download });
-    const parts = { group, backend, compute, openStorage, onDownload, retained, pretrained: this.#pretrained };
+    const onPhase = (phase: StartupPhase) => telemetry.enter(phase);
+    const parts = { group, backend, compute, openStorage, onDownload, onPhase, retained, pretrained: this.#pretrained };
     return await this.#failure.race(rendezvous(this.#context, { ...parts, build: built }));
   }
 
@@ -303,6 +305,8 @@ class Attempt {
         this.#group?.coordinator?.restartStartupTimeout();
         return telemetry.progressed(progress);
       }
+      case 'phase':
+        return telemetry.enter(report.phase);
       case 'pretrained':
         return void this.#pretrained.prefetch(report).catch(this.#failure.fail);
       case 'completions':

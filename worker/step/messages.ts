@@ -1,4 +1,5 @@
 import type { WarningReason } from '@hayate/crds/warnings.ts';
+import type { StartupPhase } from '@hayate/crds/worker-config.ts';
 import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { CompiledTraining } from '../compile/build.ts';
@@ -86,6 +87,8 @@ export type TrainingEvent =
   | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
   | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
+  /** The rank now waits for something else. */
+  | { kind: 'phase'; phase: StartupPhase }
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
   | { kind: 'validationReport'; measured: ValidationReport }

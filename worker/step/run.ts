@@ -13,6 +13,7 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
   const checkpointer = new Checkpointer(request, trainer);
   const validator = openValidator(request, trainer, checkpointer);
   await validator?.begin();
+  request.post({ kind: 'phase', phase: 'firstStep' });
 
   while (trainer.shouldContinue()) {
     checkpointer.beforeStep();

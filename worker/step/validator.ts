@@ -67,6 +67,7 @@ export function openValidator(
     const step = trainer.completedSteps;
     // A stop request does not cancel the final validation.
     const isStopping = () => step < steps && stopAfter() !== undefined;
+    post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
     // Ranks with sharded weights agree on a stop, so either all of them generate or none.
     if (measures !== undefined) await generate(step);

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
-import type { JobState } from './job-state.ts';
-import { plainProgress, progressLine } from './view.ts';
+import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { type JobState, observeJob, observeReport } from './job-state.ts';
+import { eventLines, plainProgress, progressLine } from './view.ts';
 
 const job = { name: 'gpt2', namespace: 'default', workers: 2, globalBatchSize: 8, totalSteps: 100 };
 const starting: JobState = { ...job, phase: 'Starting', attempt: 1, ready: 0, restarts: 0, failures: [] };
@@ -67,14 +68,39 @@ describe('the progress of a job that compiles', () => {
     assert.equal(plainProgress(reading), 'gpt2: reading the checkpoint, 1.00 MiB of 2.00 MiB');
   });
 
-  it('says that the final validation is running', () => {
-    const state: JobState = { ...starting, phase: 'Running', report: { ...report, step: 100 }, validatedStep: 0 };
-    assert.equal(plainProgress(state), 'gpt2: step 100/100, validating');
-    assert.equal(plainProgress({ ...state, validatedStep: 100 }), 'gpt2: step 100/100');
+  it('shows the elapsed time of the first, a periodic and the final validation', () => {
+    for (const step of [0, 50, 100]) {
+      const state: JobState = { ...starting, phase: 'Running', report: { ...report, step, validationSeconds: 40 } };
+      assert.equal(plainProgress(state), `gpt2: step ${step}/100, validating for 40 s`);
+    }
   });
 
-  it('shows the elapsed time of the validation before it', () => {
-    const state: JobState = { ...starting, phase: 'Running', report: { ...report, initialValidationSeconds: 40 } };
-    assert.equal(plainProgress(state), 'gpt2: step 0/100, validating before training, 40 s');
+  it("prints each count of executables once, from rank 0's report or else from the job's condition", () => {
+    const condition = { type: 'Running', status: 'False', reason: 'Compiling', message: 'compiling, 3/6 executables' };
+    const observed = {
+      spec: { workers: { replicas: 2 }, training: { steps: 100 } },
+      status: { phase: 'Starting', attempt: 1, conditions: [condition] },
+    } as TrainingJob;
+    const state = { ...starting, report: { ...report, compilation: { done: 3, cached: 0, total: 6, seconds: 41 } } };
+    const linesOf = (each: JobState) => [
+      ...observeJob(each, observed).events.flatMap((event) => eventLines(event, each)),
+      ...[plainProgress(each) ?? []].flat(),
+    ];
+    for (const each of [state, starting]) assert.deepEqual(linesOf(each), ['gpt2: compiling, 3/6 executables']);
+  });
+
+  it('prints the checkpoint and the time to the first step once in each attempt', () => {
+    const resumed = { ...report, resumedFrom: 'the checkpoint of step 40 (/a/step-40.safetensors)' };
+    const stepped = { ...resumed, timeToFirstStep: { firstStep: 1.26, starting: 2, data: 0.01, compiling: 30.4 } };
+    let state = starting;
+    const lines = [resumed, resumed, stepped, stepped].flatMap((each) => {
+      const { state: next, events } = observeReport(state, 'u', each);
+      state = next;
+      return events.flatMap((event) => eventLines(event, next));
+    });
+    assert.deepEqual(lines, [
+      'gpt2: resumed from the checkpoint of step 40 (/a/step-40.safetensors)',
+      'gpt2: first step after 34 s: starting 2 s, compiling 30 s, the step 1.3 s',
+    ]);
   });
 });

@@ -44,6 +44,8 @@ export type JobEvent =
   | ({ event: 'network'; job: string } & Network)
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
+  | { event: 'resumed'; job: string; from: string }
+  | { event: 'firstStep'; job: string; secondsByPhase: Readonly<Record<string, number>> }
   | { event: 'output'; job: string; text: string }
   | { event: 'data'; job: string; messages: readonly string[] }
   | { event: 'initialWeights'; job: string; messages: readonly string[] }
@@ -110,7 +112,9 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   delete state.blockedBy;
   if (blockedBy !== undefined) {
     state.blockedBy = blockedBy;
-    if (blockedBy !== before.blockedBy) events.push({ event: 'waiting', job: state.name, message: blockedBy });
+    // Rank 0's own reports show the compilation, if they arrive.
+    const isShown = state.report !== undefined && status.conditions?.some(({ reason }) => reason === 'Compiling');
+    if (blockedBy !== before.blockedBy && !isShown) events.push({ event: 'waiting', job: state.name, message: blockedBy });
   }
   const kept = status.conditions?.find(({ type }) => type === 'CheckpointsPersistent');
   if (kept !== undefined) {
@@ -162,10 +166,14 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     state.data = report.data;
     events.push({ event: 'data', job: state.name, messages: report.data });
   }
-  const { network } = report;
+  const { network, resumedFrom, timeToFirstStep } = report;
+  if (resumedFrom !== undefined && before.report?.resumedFrom !== resumedFrom)
+    events.push({ event: 'resumed', job: state.name, from: resumedFrom });
   if (network?.nodes !== undefined && before.report?.network === undefined)
     events.push({ event: 'network', job: state.name, ...network });
   events.push(...newWarnings(state, report.warnings));
+  if (timeToFirstStep !== undefined && before.report?.timeToFirstStep === undefined)
+    events.push({ event: 'firstStep', job: state.name, secondsByPhase: timeToFirstStep });
   const { step, totalSteps, loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;
   if (step > (before.report?.step ?? 0)) {
     const fields = { loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };

@@ -1,9 +1,9 @@
 import {
+  describeStartup,
   describeTransfer,
   isOfStartup,
   type Network,
   type Transfer,
-  type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import {
   digits,
@@ -55,10 +55,9 @@ function cut(line: string, columns: number): string {
  * the phase is Running, but they must not precede the line that announces it.
  */
 export function plainProgress(state: JobState): string | undefined {
-  const { step = 0, firstStepSeconds = 0, initialValidationSeconds = 0 } = state.report ?? {};
-  const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds + initialValidationSeconds > 1);
-  // The job's condition already gives a line for each executable.
-  const text = isTraining ? fields(state).join(', ') : startupOf(state, { compilation: undefined })?.text;
+  const { step = 0, firstStepSeconds = 0, validationSeconds = 0 } = state.report ?? {};
+  const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds + validationSeconds > 1);
+  const text = isTraining ? fields(state).join(', ') : startupOf(state, false)?.text;
   return text && `${state.name}: ${text}`;
 }
 
@@ -69,9 +68,8 @@ function fields(state: JobState): string[] {
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
   const parts = [`step ${report.step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
-  if (report.step === state.totalSteps && (state.validatedStep ?? Infinity) < report.step) parts.push('validating');
-  if (report.initialValidationSeconds) parts.push(`validating before training, ${report.initialValidationSeconds} s`);
-  if (report.firstStepSeconds !== undefined) parts.push(`first step running for ${report.firstStepSeconds} s`);
+  if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
+  if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
     parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
@@ -91,17 +89,20 @@ function transferText(transfer: Transfer): string {
   return `${describeTransfer(transfer)}, ${formatBytes(transfer.bytes)} of ${formatBytes(transfer.totalBytes)}`;
 }
 
-/** What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar. */
+/**
+ * What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar.
+ * @param showsTime false for a log, which gets a line whenever the text changes
+ */
 function startupOf(
   { phase, report }: JobState,
-  omitted: Partial<WorkerReport> = {},
+  showsTime = true,
 ): { text: string; share: number | undefined } | undefined {
   if ((phase !== 'Starting' && phase !== 'Restarting') || report === undefined) return undefined;
-  const { compilation, download, loading, estimatedPlans, tokenizedRows } = { ...report, ...omitted };
+  const { compilation, download, loading, estimatedPlans, tokenizedRows } = report;
   const activities: [text: string, share?: number][] = [];
   if (compilation && compilation.done < compilation.total) {
     const { done, total, seconds } = compilation;
-    activities.push([`compiling, ${done}/${total} executables, ${seconds} s`, done / total]);
+    activities.push([`compiling, ${done}/${total} executables${showsTime ? `, ${seconds} s` : ''}`, done / total]);
   }
   if (estimatedPlans !== undefined) activities.push([`planning the step, ${count(estimatedPlans, 'plan')} estimated`]);
   if (tokenizedRows !== undefined) activities.push([`tokenizing the data, ${tokenizedRows} rows`]);
@@ -163,6 +164,10 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
       return [`${event.job}: warning: ${event.message}`];
     case 'network':
       return [`${event.job}: ${networkText(event)}`];
+    case 'resumed':
+      return [`${event.job}: resumed from ${event.from}`];
+    case 'firstStep':
+      return [`${event.job}: ${describeStartup(event.secondsByPhase)}`];
     case 'ready':
     case 'progress':
       return [];

@@ -56,6 +56,8 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(best !== undefined && { best: inNumbers(best) }),
     ...(progress.sharding !== undefined && { sharding: progress.sharding }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
+    ...(progress.timeToFirstStep && { timeToFirstStep: numbersOf(progress.timeToFirstStep) }),
+    ...(progress.resumedFrom !== undefined && { resumedFrom: progress.resumedFrom }),
     ...(progress.saving && { saving: progress.saving }),
     ...(progress.export && { export: progress.export }),
     ...(network?.busBytesPerSecond !== undefined && {
@@ -66,8 +68,11 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
 }
 
 function inNumbers({ step, metrics }: NonNullable<Progress['validation']>): ReportedValidation {
-  return { step, metrics: Object.fromEntries(Object.entries(metrics).map(([name, text]) => [name, Number(text)])) };
+  return { step, metrics: numbersOf(metrics) };
 }
+
+const numbersOf = (decimals: Readonly<Record<string, string>>) =>
+  Object.fromEntries(Object.entries(decimals).map(([name, text]) => [name, Number(text)]));
 
 /** Reads the final reports of a job, sorted by rank. Skips ranks whose logs are no longer available. */
 export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReport[]> {

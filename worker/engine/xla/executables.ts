@@ -20,8 +20,6 @@ export class Executables {
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
   /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
-  /** The CPU plugin omits the machine code when it serializes a deserialized executable, so copies need these bytes. */
-  readonly #loadedFrom = new WeakMap<Executable, Uint8Array>();
   /** By the key of a module that cuDNN refused: the notes of the one that replaces it. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
 
@@ -50,12 +48,13 @@ export class Executables {
       }
     };
     await Promise.all(Array.from({ length: this.#concurrency }, work));
-    // Each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in every call.
+    // On a GPU, each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in
+    // every call.
     const used = new Set<string>();
     for (const { computation, key } of modules) {
       if (this.#byComputation.has(computation)) continue;
       const shared = this.#byKey.get(key) as Executable;
-      const executable = used.has(key) ? this.#copy(shared) : shared;
+      const executable = used.has(key) && this.#client.platform === 'cuda' ? this.#copy(shared) : shared;
       this.#byComputation.set(computation, { key, executable });
       this.#references.set(executable, (this.#references.get(executable) ?? 0) + 1);
       used.add(key);
@@ -126,9 +125,7 @@ export class Executables {
   #load(bytes: Uint8Array | undefined): Executable | undefined {
     if (bytes === undefined) return undefined;
     try {
-      const executable = this.#client.deserialize(bytes);
-      this.#loadedFrom.set(executable, bytes);
-      return executable;
+      return this.#client.deserialize(bytes);
     } catch (error) {
       if (error instanceof EngineError) return undefined;
       throw error;
@@ -136,7 +133,7 @@ export class Executables {
   }
 
   #copy(executable: Executable): Executable {
-    return this.#client.deserialize(this.#loadedFrom.get(executable) ?? this.#client.serialize(executable));
+    return this.#client.deserialize(this.#client.serialize(executable));
   }
 
   async #compileAndStore({ key, text, options }: Module, store: ExecutableStore | undefined): Promise<Executable> {

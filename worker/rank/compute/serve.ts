@@ -154,12 +154,15 @@ class Compute {
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
+    this.#post({ kind: 'phase', phase: 'data' });
+    // A benchmark may have replaced the program's data.
+    const data = opened.program.data === loaded.data ? await reading : undefined;
+    this.#post({ kind: 'phase', phase: 'planning' });
     const report = this.#throttledProgress();
     let estimatedPlans = 0;
     const compiled = await buildTraining({
       ...opened,
-      // A benchmark may have replaced the program's data.
-      ...(opened.program.data === loaded.data && { data: await reading }),
+      ...(data && { data }),
       parameters,
       ...buildOptionsOf(config, { worldSize, ranksPerPod: config.processesPerWorker }),
       budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
@@ -177,7 +180,7 @@ class Compute {
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     const { allReduce } = compiled.request.engine;
     const built = await describeTraining(compiled);
-    const fingerprint = opened.program.data === loaded.data ? await fingerprinting : undefined;
+    const fingerprint = data && (await fingerprinting);
     if (fingerprint?.randomnessProblem !== undefined)
       this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
     if (fingerprint?.paddingProblem !== undefined && config.training.program.builtin === undefined)
@@ -196,7 +199,6 @@ class Compute {
       ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
       identity: await identify(config, compiled, fingerprint),
       hasCallbacks: loaded.callbacks !== undefined,
-      validatesOnStart: compiled.validation !== undefined && loaded.validation?.onStart === true,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
       ...(config.rank === 0 && rank0Info(compiled, built)),

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
-import type { Network, Transfer } from '@hayate/crds/worker-config.ts';
+import type { Network, StartupPhase, Transfer } from '@hayate/crds/worker-config.ts';
 import { digestState } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
@@ -59,6 +59,8 @@ export interface RendezvousResult {
   identity: JobIdentity;
   /** What changed or was lost when this or an earlier attempt resumed. */
   warnings: readonly ReportedWarning[];
+  /** See `Restored`. */
+  resumedFrom?: string | undefined;
   /** See {@link initializeWeights}. */
   initialWeights?: readonly string[] | undefined;
 }
@@ -72,6 +74,7 @@ export async function rendezvous(
     compute,
     openStorage,
     onDownload,
+    onPhase,
     pretrained,
     retained,
     build: { identity: identified, layout },
@@ -86,6 +89,7 @@ export async function rendezvous(
     ) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     /** Restarts the startup timeout. */
     onDownload: (progress: Transfer) => void;
+    onPhase: (phase: StartupPhase) => void;
     pretrained: PretrainedFiles;
     retained: Retained;
     build: IdentifiedBuild;
@@ -115,9 +119,15 @@ export async function rendezvous(
     constants,
   );
 
+  onPhase('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
+  const initialize = async () => {
+    onPhase('downloading');
+    if (config.rank === 0) await pretrained.fetch();
+    onPhase('loading');
+    return await initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
+  };
   const withProgram = { ...identified, program: [...context.program] };
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   const { restored, isRestored, savesNow } = await restoreWithPeers(
@@ -129,7 +139,7 @@ export async function rendezvous(
   const isEmpty = isRestored ? restored.isPartial === true : expectsBroadcast(context, built);
   const initialWeights = isRestored || (isEmpty && !hasShardedWeights(layout)) ? undefined : await initialize();
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
-  const { outcome, unusable, otherJob } = newest;
+  const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {
     state: local,
     history,
@@ -181,7 +191,7 @@ export async function rendezvous(
       warnings: shared.warnings ?? [],
     };
   }
-  return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights }) };
+  return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights, resumedFrom }) };
 }
 
 function sha256(value: object): string {

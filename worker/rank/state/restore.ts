@@ -39,6 +39,8 @@ export interface Restored {
   skipped?: CheckpointSearch['skipped'][number] | undefined;
   /** Set if the state comes from another job, whose checkpoint may be deleted before this job has written its own. */
   otherJob?: { directory: string; jobUid: string } | undefined;
+  /** Names the checkpoint or snapshot that has `state`, for the user. */
+  resumedFrom?: string | undefined;
   /** Of the attempt that produced `state`. */
   identity?: JobIdentity | undefined;
   /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
@@ -83,9 +85,11 @@ export async function restore(context: Context, requirements: Requirements, iden
   }
   if (state === undefined || newest === undefined)
     return { state: requirements.initial, unusable, skipped: passedOver[0] };
-  log.info(`resuming from the checkpoint of step ${state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`);
+  const origin = `the checkpoint of step ${state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`;
+  log.info(`resuming from ${origin}`);
   const history = newest.history && (isOwn ? newest.history : { ...newest.history, warnings: undefined });
-  return { state, unusable, skipped: passedOver[0], otherJob, storedFrozen, history, identity: newest.identity };
+  const resumedFrom = `${origin} (${newest.path})`;
+  return { state, unusable, skipped: passedOver[0], otherJob, storedFrozen, history, resumedFrom, identity: newest.identity };
 }
 
 /**

@@ -17,7 +17,7 @@ function open(rank: number) {
 }
 
 describe('CompilationTracker', () => {
-  it('reports progress until the first step has ended', () => {
+  it('reports progress until training starts', () => {
     const { tracker, lines, wait } = open(0);
     tracker.update({ done: 0, cached: 0, total: 3 });
     tracker.update({ done: 2, cached: 1, total: 3 });
@@ -27,30 +27,12 @@ describe('CompilationTracker', () => {
     wait(5);
     tracker.trainingStarted();
     wait(20);
-    assert.deepEqual(tracker.status, { firstStepSeconds: 20 });
-    tracker.stepEnded();
-    wait(5);
+    assert.deepEqual(tracker.status, {});
     assert.deepEqual(lines, [
       'compiling: 0/3 executables, 0 s',
       'compiling: 2/3 executables, 60 s',
       'executables ready after 60.0 s: 2 compiled, 1 from the cache',
-      'running the first step, which loads the kernels: 20 s',
     ]);
-  });
-
-  it('does not count the validation of step 0 as the first step', () => {
-    const { tracker, lines, wait } = open(0);
-    tracker.update({ done: 1, cached: 0, total: 1 });
-    tracker.trainingStarted(true);
-    wait(40);
-    assert.deepEqual(tracker.status, { initialValidationSeconds: 40 });
-    assert.equal(lines.at(-1), 'validating before training: 40 s');
-    tracker.validated();
-    wait(3);
-    assert.deepEqual(tracker.status, { firstStepSeconds: 3 });
-    tracker.stepEnded();
-    tracker.validated();
-    assert.deepEqual(tracker.status, {});
   });
 
   it('adds a compilation during training to the totals, but not to the status', () => {
@@ -60,7 +42,6 @@ describe('CompilationTracker', () => {
       wait(2);
       tracker.update({ done: 1, cached, total: 1 });
       tracker.trainingStarted();
-      tracker.stepEnded();
     }
     assert.deepEqual([tracker.totals, tracker.status], [{ compiled: 1, cached: 1, seconds: 4 }, {}]);
     assert.equal(lines[0], 'waiting for rank 0 to compile: 0/1 executables, 0 s');

@@ -1,7 +1,7 @@
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { CompileProgress } from '../../engine/engine.ts';
 
-/** Interval between log messages while a rank compiles or runs a slow first step. */
+/** Interval between log messages while a rank compiles, validates or runs a slow first step. */
 export const progressIntervalMs = 5000;
 
 /** Totals of this attempt. `cached` executables were loaded from the cache or fetched from rank 0. */
@@ -11,7 +11,7 @@ export interface CompilationTotals {
   seconds: number;
 }
 
-/** Tracks compilation and the first step after it, in which cuDNN may compile more kernels. */
+/** Tracks the progress and the totals of compilation. */
 export class CompilationTracker {
   readonly #rank: number;
   readonly #clock: () => number;
@@ -20,8 +20,6 @@ export class CompilationTracker {
   #totals: CompilationTotals = { compiled: 0, cached: 0, seconds: 0 };
   #latest: CompileProgress | undefined;
   #compilingSinceMs: number | undefined;
-  #firstStepSinceMs: number | undefined;
-  #validatingSinceMs: number | undefined;
   #isTraining = false;
 
   /** @param clock monotonic milliseconds */
@@ -47,30 +45,16 @@ export class CompilationTracker {
     this.#compilingSinceMs = undefined;
   }
 
-  trainingStarted(validatesFirst = false): void {
+  trainingStarted(): void {
     this.#isTraining = true;
-    if (validatesFirst) this.#validatingSinceMs = this.#clock();
-    else if (this.#latest !== undefined) this.#firstStepSinceMs = this.#clock();
-  }
-
-  validated(): void {
-    if (this.#validatingSinceMs !== undefined) this.trainingStarted();
-    this.#validatingSinceMs = undefined;
-  }
-
-  stepEnded(): void {
-    this.#firstStepSinceMs = this.#validatingSinceMs = undefined;
   }
 
   /** Call every {@link progressIntervalMs}: a single executable can take a minute. */
   logProgress(): void {
-    const { firstStepSeconds = 0, initialValidationSeconds = 0 } = this.status;
-    if (this.#latest !== undefined && this.#compilingSinceMs !== undefined) {
-      const { done, total } = this.#latest;
-      const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
-      this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
-    } else if (initialValidationSeconds > 1) this.#log(`validating before training: ${initialValidationSeconds} s`);
-    else if (firstStepSeconds > 1) this.#log(`running the first step, which loads the kernels: ${firstStepSeconds} s`);
+    if (this.#latest === undefined || this.#compilingSinceMs === undefined) return;
+    const { done, total } = this.#latest;
+    const what = this.#rank === 0 || this.#isTraining || done > 0 ? 'compiling' : 'waiting for rank 0 to compile';
+    this.#log(`${what}: ${done}/${total} executables, ${Math.round(this.#secondsSince(this.#compilingSinceMs))} s`);
   }
 
   get totals(): CompilationTotals {
@@ -84,10 +68,7 @@ export class CompilationTracker {
   }
 
   /** Fields of /status. */
-  get status(): Pick<WorkerReport, 'compilation' | 'firstStepSeconds' | 'initialValidationSeconds'> {
-    const since = (ms: number) => Math.round(this.#secondsSince(ms));
-    if (this.#validatingSinceMs !== undefined) return { initialValidationSeconds: since(this.#validatingSinceMs) };
-    if (this.#firstStepSinceMs !== undefined) return { firstStepSeconds: since(this.#firstStepSinceMs) };
+  get status(): Pick<WorkerReport, 'compilation'> {
     if (this.#isTraining || this.#latest === undefined) return {};
     return { compilation: { ...this.#latest, seconds: Math.round(this.totals.seconds) } };
   }

@@ -15,6 +15,8 @@ export interface MetricsSource {
   engine: { engine: EngineName } & EngineSettings;
   bytesByCollective: () => Samples;
   compilation: () => CompilationTotals;
+  /** Seconds by phase. Undefined until the first step has ended. */
+  timeToFirstStep?: () => Samples | undefined;
   network: () => Network | undefined;
   memory: () => {
     predictedBytes: number;
@@ -155,8 +157,14 @@ function scraped(name: string, help: string, read: () => Sample | Samples, label
 }
 
 /** Includes the standard Prometheus process metrics that the dashboards use. */
-function scrapedMetrics({ bytesByCollective, memory, compilation, network }: MetricsSource): Metric[] {
+function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstStep, network }: MetricsSource): Metric[] {
   return [
+    scraped(
+      'hayate_time_to_first_step_seconds',
+      'Time from the start of the attempt to the end of its first step, by what the rank waited for. Absent until then.',
+      () => timeToFirstStep?.() ?? {},
+      'phase',
+    ),
     scraped(
       'hayate_compilation_seconds_total',
       'Time spent compiling or loading XLA executables, or waiting for rank 0 to compile them.',

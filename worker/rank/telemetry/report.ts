@@ -34,6 +34,8 @@ export interface Run {
   built?: BuildSummary;
   /** Set after rendezvous. */
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
+  timeToFirstStep?: WorkerReport['timeToFirstStep'];
+  resumedFrom?: string | undefined;
   /** Mean over all ranks. */
   loss?: number;
   gradientNorm?: number;
@@ -220,6 +222,8 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     validations: [...run.validations],
     ...(run.stoppedEarly !== undefined && { stoppedEarly: run.stoppedEarly }),
     ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
+    ...(run.timeToFirstStep && { timeToFirstStep: run.timeToFirstStep }),
+    ...(run.resumedFrom !== undefined && { resumedFrom: run.resumedFrom }),
     ...(run.built?.data && { data: run.built.data }),
     recipe: recipeOf(training, run.built?.optimizer),
     ...(run.predictions && { predictions: run.predictions }),

@@ -9,6 +9,7 @@ import {
   isOfStartup,
   onlyEvaluates,
   type Network,
+  type StartupPhase,
   type Straggler,
   type Transfer,
   type WorkerReport,
@@ -40,6 +41,7 @@ import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
 import { serveTelemetry } from './http.ts';
 import { createMetrics, type Metrics } from './metrics.ts';
+import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
   finalReport,
@@ -61,6 +63,7 @@ interface RestoredRun {
   outcome?: RunResult | undefined;
   history?: History | undefined;
   warnings?: readonly ReportedWarning[];
+  resumedFrom?: string | undefined;
   /** Summary of how the initial weights match the model. */
   initialWeights?: readonly string[] | undefined;
 }
@@ -71,6 +74,7 @@ export class Telemetry {
   readonly #startedMs: number;
   readonly #metrics: Metrics;
   readonly #compilation: CompilationTracker;
+  readonly #phases: PhaseTracker;
   #download: Transfer | undefined;
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
   #saving: WorkerReport['saving'];
@@ -84,16 +88,19 @@ export class Telemetry {
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
 
-  constructor(context: Context) {
+  /** @param startMs when the attempt began, on the context's clock */
+  constructor(context: Context, startMs = context.clock()) {
     this.#context = context;
     this.#startedMs = context.clock();
     this.#run = beginRun(context.config, context.engine, context.settings);
     this.#compilation = new CompilationTracker(context.config.rank, context.clock, (line) => context.log.info(line));
+    this.#phases = new PhaseTracker(context.clock, startMs, (line) => context.log.info(line));
     this.#metrics = createMetrics({
       config: context.config,
       engine: { engine: context.engine, ...context.settings },
       bytesByCollective: () => this.#bytesByCollective(),
       compilation: () => this.#compilation.totals,
+      timeToFirstStep: () => this.#run.timeToFirstStep,
       network: () => this.#run.network,
       memory: () => ({
         predictedBytes: this.#run.built?.predictedPeakBytes ?? 0,
@@ -116,7 +123,10 @@ export class Telemetry {
       status: () => current().#status(),
     });
     if (environment.process !== undefined) process.send?.(port);
-    const timer = setInterval(() => current().#compilation.logProgress(), progressIntervalMs);
+    const timer = setInterval(() => {
+      current().#compilation.logProgress();
+      current().#phases.logProgress();
+    }, progressIntervalMs);
     return async () => {
       clearInterval(timer);
       await close();
@@ -145,6 +155,7 @@ export class Telemetry {
       ...workerReport(this.#run),
       ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
+      ...this.#phases.status,
       ...this.#preparation,
       ...(this.#saving && { saving: this.#saving }),
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
@@ -153,11 +164,16 @@ export class Telemetry {
     return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }
 
+  enter(phase: StartupPhase): void {
+    this.#phases.enter(phase);
+  }
+
   progressed({ compilation, download, ...preparation }: StartupProgress): void {
     const { log } = this.#context;
     const { tokenizedRows, estimatedPlans, loading } = preparation;
     if (download) return this.downloading(download);
     if (compilation) this.#compilation.update(compilation);
+    if (compilation) this.#phases.compilationStarted();
     if (tokenizedRows !== undefined) log.info(`tokenizing the data: ${tokenizedRows} rows`);
     if (estimatedPlans !== undefined) log.info(`planning the step: ${estimatedPlans} plans estimated`);
     if (loading) log.info(`read ${loading.tensors} of ${loading.total} initial weights`);
@@ -209,7 +225,7 @@ export class Telemetry {
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
   started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
-    const { outcome, history, initialWeights, warnings = [] } = earlier;
+    const { outcome, history, initialWeights, resumedFrom, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
     const busBytesPerSecond = 1 / agreed.constants.betaSecondsPerByte;
@@ -221,6 +237,7 @@ export class Telemetry {
       step,
       spans,
       validations,
+      resumedFrom,
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
       ...(timeline && { timeline }),
       ...(predictions && { predictions }),
@@ -235,7 +252,7 @@ export class Telemetry {
     this.#download = undefined;
     this.#preparation = {};
     this.#ready = true;
-    this.#compilation.trainingStarted(step === 0 && built.validatesOnStart);
+    this.#compilation.trainingStarted();
     if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
     this.#board = this.#openBoard(step);
     if (built.hasCallbacks) this.#callbacks = this.#openCallbacks();
@@ -271,7 +288,8 @@ export class Telemetry {
 
   stepped(step: StepDone): void {
     this.#run = withStep(this.#run, step, this.#context.clock());
-    this.#compilation.stepEnded();
+    this.#phases.stepEnded();
+    if (!this.#run.timeToFirstStep) this.#run = { ...this.#run, timeToFirstStep: this.#phases.timeToFirstStep };
     this.#metrics.step(step);
     const { built } = this.#run;
     if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
@@ -350,7 +368,7 @@ export class Telemetry {
   /** Records a validation result, which is identical on all ranks. */
   validated(result: ValidationResult): void {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
-    this.#compilation.validated();
+    this.#phases.validated();
     this.#metrics.validated(result);
     this.#board?.validated(result);
     const { step, metrics } = result;
@@ -368,7 +386,7 @@ export class Telemetry {
   }
 
   ended({ state, stoppedEarly, measuredPeakBytes }: Finished, weightsDigest: string): void {
-    this.#compilation.stepEnded();
+    this.#phases.enter('training');
     this.#run = {
       ...this.#run,
       step: state.step,
