@@ -58,7 +58,7 @@ export interface BuildRequest extends PlannerOptions {
   /** Shares the result of the search between ranks and attempts. See `choosePlan`. */
   choices?: ExecutableStore;
   /** Called before planning and compiling, which take much longer. */
-  onTraced?: (model: SavedModel) => void;
+  onTraced?: (traced: TracedTraining) => void;
 }
 
 /** The options of a {@link BuildRequest} that follow from a job's spec and its number of ranks. */
@@ -124,6 +124,9 @@ export interface CompiledTraining {
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
+/** What is needed to compute the initial state. */
+export type TracedTraining = Pick<CompiledTraining, 'initializers' | 'model'>;
+
 export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>;
 
 /** Compiles a program to a graph and a memory plan. Throws for any program error detectable before the first step. */
@@ -160,7 +163,9 @@ export async function planTraining(
   const planner = traced ?? (await Planner.trace(request, target));
   const { optimizer, training } = planner.traces;
   const { graph: captured, described, objective } = training;
-  request.onTraced?.(described.model);
+  const initializers = stateInitializers(training, optimizer);
+  const model = { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) };
+  request.onTraced?.({ initializers, model });
   const chosen = await choosePlan(planner, request.choices);
   const { globalNormBytes, evaluation, notes, note, estimate, rival, isStored, peakBytes: _, ...planned } = chosen;
   const { machine, estimator } = planner;
@@ -186,8 +191,8 @@ export async function planTraining(
       ...(note === undefined ? [] : [note]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
-    initializers: stateInitializers(training, optimizer),
-    model: { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) },
+    initializers,
+    model,
     objective,
     ...(validation &&
       evaluation && {

@@ -24,6 +24,8 @@ export interface PlannerOptions extends SearchOptions, MachineOptions {
   compilation?: CompileOptions;
   /** Called for each strategy that is estimated. */
   onEstimate?: () => void;
+  /** Called before a strategy is compiled. Another may follow if it does not fit. */
+  onCompile?: (strategy: Strategy) => void;
 }
 
 export type PlanRequest = PlannerOptions & CaptureRequest<unknown>;
@@ -63,6 +65,7 @@ export class PlanBuilder {
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { compiler, bytesOf } = this.target;
     const ordered = this.orderEvaluation(strategy, step);
+    this.request.onCompile?.(strategy);
     const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;

@@ -21,6 +21,7 @@ import { type Group, openGroup } from './group/group.ts';
 import type { Retained } from './group/retained.ts';
 import type { SnapshotHolder } from './group/snapshot-holder.ts';
 import type { EarlyBuild } from './start/early-build.ts';
+import { EarlyLoad } from './start/early-load.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './start/executables.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { folderDescriber, PretrainedFiles } from './state/initial-weights.ts';
@@ -70,6 +71,7 @@ class Attempt {
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   readonly #shardServices = new DisposableStack();
   readonly #pretrained: PretrainedFiles;
+  readonly #earlyLoad: EarlyLoad;
   readonly #describeFolder: (name: string) => Promise<string>;
   /** Set on rank 0, and on all ranks if the state is sharded. */
   #saver: Saver | undefined;
@@ -92,6 +94,7 @@ class Attempt {
       if (this.#failure.hasFailed) throw new Error('the attempt has ended');
       this.#onReport({ kind: 'progress', download });
     });
+    this.#earlyLoad = new EarlyLoad(context, build.compute, this.#pretrained);
 
     const warn = (message: string) => log.warn(message);
     const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
@@ -186,7 +189,7 @@ class Attempt {
     const onDownload = (download: Transfer) => this.#onReport({ kind: 'progress', download });
     const onPhase = (phase: StartupPhase) => telemetry.enter(phase);
     const parts = { group, backend, compute, openStorage, onDownload, onPhase, retained, pretrained: this.#pretrained };
-    return await this.#failure.race(rendezvous(this.#context, { ...parts, build: built }));
+    return await this.#failure.race(rendezvous(this.#context, { ...parts, earlyLoad: this.#earlyLoad, build: built }));
   }
 
   async #openShards(
@@ -309,6 +312,9 @@ class Attempt {
         return telemetry.enter(report.phase);
       case 'pretrained':
         return void this.#pretrained.prefetch(report).catch(this.#failure.fail);
+      case 'replicated':
+        // A survivor reuses the buffer of its previous attempt.
+        return retained.buffer ? undefined : void this.#earlyLoad.start(report).catch(this.#failure.fail);
       case 'completions':
         return telemetry.generated(report);
       case 'step':

@@ -1076,11 +1076,11 @@ versions:
                     maxLength: 32
                   firstStepSeconds:
                     type: string
-                    description: Elapsed time of the first step after compilation, while it runs.
+                    description: Elapsed time of the attempt's first step, while it runs.
                     maxLength: 32
-                  initialValidationSeconds:
+                  validationSeconds:
                     type: string
-                    description: Elapsed time of the validation of step 0, while it runs.
+                    description: Elapsed time of a validation with its completions, while it runs.
                     maxLength: 32
                   exposedCommunicationSeconds:
                     type: string
@@ -1090,6 +1090,17 @@ versions:
                     type: string
                     description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.
                     maxLength: 32
+                  timeToFirstStep:
+                    type: object
+                    description: "Seconds from the start of rank 0's attempt to the end of its first step, by what it waited for: starting, data, planning, compiling, connecting, downloading, loading, validating and firstStep."
+                    additionalProperties:
+                      type: string
+                      description: A decimal number encoded as a string.
+                      maxLength: 32
+                  resumedFrom:
+                    type: string
+                    description: The checkpoint or in-memory snapshot that the attempt resumed from.
+                    maxLength: 1024
                   validation:
                     type: object
                     description: Latest validation metrics.

@@ -2,7 +2,7 @@ import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors } from '../../checkpoint/state-buffer.ts';
 import { AllReduceError } from '../../communication/all-reduce-error.ts';
-import type { CompiledTraining } from '../../compile/build.ts';
+import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
@@ -37,7 +37,7 @@ export interface Initialized {
 
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
-  { initializers, model }: Pick<CompiledTraining, 'initializers' | 'model'>,
+  { initializers, model }: TracedTraining,
   { state, received, initialWeights }: InitializeRequest,
   onRead?: (tensors: number, total: number) => void,
 ): Promise<Initialized> {

@@ -1,5 +1,6 @@
 import type { Transfer, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { LinkConstants } from '../../communication/types.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
@@ -76,6 +77,13 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
 }
 
+/** Sent before a plan with a replicated state compiles, if the model has pretrained weights. `initialize` may follow. */
+export interface ReplicatedState {
+  kind: 'replicated';
+  layout: StateLayout;
+  initialWeights: string;
+}
+
 /** Compute thread → main thread. */
 export type FromCompute =
   | ({ kind: 'progress' } & StartupProgress)
@@ -83,6 +91,7 @@ export type FromCompute =
   | { kind: 'snapshotProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   | PretrainedWeights
+  | ReplicatedState
   | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }

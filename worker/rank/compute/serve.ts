@@ -4,7 +4,9 @@ import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,
   hasShardedWeights,
+  mapTensors,
   shardCount,
+  specOf,
   smallStateBytes,
   totalBytes,
 } from '../../checkpoint/state-buffer.ts';
@@ -17,6 +19,7 @@ import {
   type CompiledTraining,
   describeTraining,
   hostMemoryProblem,
+  type TracedTraining,
 } from '../../compile/build.ts';
 import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
@@ -85,6 +88,7 @@ class Compute {
   };
   readonly #snapshotLock = new SnapshotLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
+  #traced: TracedTraining | undefined;
   /** Path of the program's module. */
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
@@ -167,11 +171,15 @@ class Compute {
       ...buildOptionsOf(config, { worldSize, ranksPerPod: config.processesPerWorker }),
       budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
       rank: config.rank,
-      onTraced: ({ pretrained }) => {
-        const { source, weights = [] } = pretrained ?? {};
+      onTraced: (traced) => {
+        this.#traced = traced;
+        const { source, weights = [] } = traced.model.pretrained ?? {};
         if (source === undefined || initialWeightsSource(opened.program, parameters, {}) !== undefined) return;
         const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
         this.#post({ kind: 'pretrained', source, names });
+      },
+      onCompile: ({ sharding }) => {
+        if (sharding === 'None') this.#offerToLoad(initialWeightsSource(opened.program, parameters, {}));
       },
       choices: this.#store,
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
@@ -207,10 +215,22 @@ class Compute {
     });
   }
 
+  /** @param otherWeights the program's `initialWeights`, which replace those of the pretrained model */
+  #offerToLoad(otherWeights: string | undefined): void {
+    const { initializers, model } = this.#traced!;
+    const { pretrained } = model;
+    if (pretrained?.source === undefined || otherWeights !== undefined) return;
+    checkDeclaredSize(pretrained, initializers);
+    this.#post({
+      kind: 'replicated',
+      layout: mapTensors(initializers, specOf),
+      initialWeights: pretrained.source.name,
+    });
+  }
+
   async #initialize(request: InitializeRequest): Promise<void> {
-    const { training } = this.#requireBuilt();
     const report = this.#throttledProgress();
-    this.#post(await initialize(training, request, (tensors, total) => report({ loading: { tensors, total } })));
+    this.#post(await initialize(this.#traced!, request, (tensors, total) => report({ loading: { tensors, total } })));
   }
 
   #throttledProgress(): (progress: StartupProgress) => void {

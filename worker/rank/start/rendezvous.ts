@@ -41,6 +41,7 @@ import type { Saver } from '../state/saver.ts';
 import type { ShardGroup } from '../state/shard-group.ts';
 import { TransferCounter } from '../state/transfer-counter.ts';
 import { WorkerError } from '../termination.ts';
+import type { EarlyLoad } from './early-load.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -76,6 +77,7 @@ export async function rendezvous(
     onDownload,
     onPhase,
     pretrained,
+    earlyLoad,
     retained,
     build: { identity: identified, layout },
   }: {
@@ -91,6 +93,7 @@ export async function rendezvous(
     onDownload: (progress: Transfer) => void;
     onPhase: (phase: StartupPhase) => void;
     pretrained: PretrainedFiles;
+    earlyLoad: EarlyLoad;
     retained: Retained;
     build: IdentifiedBuild;
   },
@@ -98,10 +101,18 @@ export async function rendezvous(
   const { config } = context;
   const { member } = group;
   const count = shardCount(layout);
+  const awaitDownload = async () => {
+    onPhase('downloading');
+    if (pretrained.isDownloading) await pretrained.fetch();
+    onPhase('loading');
+  };
+  if (count === undefined) await awaitDownload();
+  const loaded = await earlyLoad.take(layout);
+  onPhase('connecting');
   const offered = await retained.snapshots?.offer();
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
   const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot, shards: count });
-  const buffer = retained.buffer ?? allocateState(layout);
+  const buffer = loaded?.buffer ?? retained.buffer ?? allocateState(layout);
   retained.buffer = undefined;
   const reading = new TransferCounter('checkpoint', totalBytes(allTensors(buffer)), onDownload);
   const { saver, shards } = await openStorage(buffer, reading);
@@ -123,9 +134,7 @@ export async function rendezvous(
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
   const initialize = async () => {
-    onPhase('downloading');
-    if (config.rank === 0) await pretrained.fetch();
-    onPhase('loading');
+    await awaitDownload();
     return await initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
   };
   const withProgram = { ...identified, program: [...context.program] };
@@ -136,8 +145,11 @@ export async function rendezvous(
     withProgram,
     shards,
   );
-  const isEmpty = isRestored ? restored.isPartial === true : expectsBroadcast(context, built);
-  const initialWeights = isRestored || (isEmpty && !hasShardedWeights(layout)) ? undefined : await initialize();
+  // Reading a corrupt checkpoint may have overwritten a part of what was loaded.
+  const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
+  const isEmpty = isRestored ? restored.isPartial === true : !isLoaded && expectsBroadcast(context, built);
+  const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
+  const initialWeights = needsWeights ? await initialize() : loaded?.messages;
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {
@@ -191,7 +203,12 @@ export async function rendezvous(
       warnings: shared.warnings ?? [],
     };
   }
-  return { ...common, steps: steps(state), state, ...(state === local && { outcome, history, initialWeights, resumedFrom }) };
+  return {
+    ...common,
+    steps: steps(state),
+    state,
+    ...(state === local && { outcome, history, initialWeights, resumedFrom }),
+  };
 }
 
 function sha256(value: object): string {

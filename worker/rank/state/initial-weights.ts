@@ -9,13 +9,17 @@ import { allTensors, hasShardedWeights } from '../../checkpoint/state-buffer.ts'
 import type { BuildSummary } from '../../compile/summary.ts';
 import { failureOf } from '../../errors/classify.ts';
 import { HubCache } from '../../hub/cache.ts';
-import type { DownloadProgress } from '../../hub/repository.ts';
-import { fetchWeights } from '../../hugging-face/load-weights.ts';
+import { type DownloadProgress, maxBytesOf } from '../../hub/repository.ts';
+import { parseJson } from '../../hugging-face/config.ts';
+import { fetchWeights, weightsFiles } from '../../hugging-face/load-weights.ts';
 import { describeFolder } from '../../hugging-face/model-source.ts';
+import { readConfined } from '../../io/local-files.ts';
+import { shardNamesOf } from '../../model-files/read-weights.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import { isS3 } from '../../storage/location.ts';
+import type { Initialized } from '../compute/initialize.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { PretrainedWeights } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
@@ -50,6 +54,7 @@ export class PretrainedFiles {
   readonly #onProgress: (progress: DownloadProgress) => void;
   #weights: PretrainedWeights | undefined;
   #files: Promise<CachedFile[][]> | undefined;
+  #isNewJob: Promise<boolean> | undefined;
 
   /** @param onProgress may throw to cancel the download */
   constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
@@ -59,11 +64,25 @@ export class PretrainedFiles {
 
   /** Downloads them unless the job has a checkpoint to resume from. Throws WorkerError or StorageError. */
   async prefetch(weights: PretrainedWeights): Promise<void> {
-    const { rank, job, checkpoint } = this.#context.config;
     this.#weights = weights;
-    if (rank > 0 || checkpoint.resumeFrom !== undefined || this.#onHub.length === 0) return;
+    if (this.#context.config.rank === 0) await this.areReady();
+  }
+
+  /** Whether the job starts from these files, and this rank can read them. On rank 0, it waits for their download. */
+  async areReady(): Promise<boolean> {
+    const { rank, job, checkpoint } = this.#context.config;
+    if (this.#weights === undefined || checkpoint.resumeFrom !== undefined) return false;
+    if (rank > 0)
+      return job.attempt === 1 && this.#weights.source.adapter === undefined && isLocal(this.#weights.source);
     const own = { directory: checkpointDirectory(this.#context), jobUid: job.uid };
-    if ((await listCheckpoints(own, jobStorage(this.#context))).length === 0) await this.fetch();
+    this.#isNewJob ??= listCheckpoints(own, jobStorage(this.#context)).then(({ length }) => length === 0);
+    if (await this.#isNewJob) await this.fetch();
+    return await this.#isNewJob;
+  }
+
+  /** Whether {@link prefetch} has begun a download, which may have ended since. */
+  get isDownloading(): boolean {
+    return this.#files !== undefined;
   }
 
   /** On rank 0: resolves once the files from the Hub are in its cache. Throws WorkerError. */
@@ -97,6 +116,16 @@ export class PretrainedFiles {
   }
 }
 
+/** Whether the weights are in a folder of this pod, or complete in its cache of the Hub. */
+function isLocal({ name, commit }: ModelLocation): boolean {
+  if (commit === undefined) return existsSync(name);
+  const cache = new HubCache(name, process.env);
+  const [whole, index] = weightsFiles.model.map((file) => cache.find(commit, file));
+  if (whole !== undefined || index === undefined) return whole !== undefined;
+  const shards = shardNamesOf(parseJson(name, index, readConfined(index, maxBytesOf(weightsFiles.model[1]!))));
+  return shards?.every((shard) => cache.find(commit, shard) !== undefined) === true;
+}
+
 interface CachedFile {
   repository: string;
   commit: string;
@@ -117,12 +146,7 @@ export async function initializeWeights(
   pretrained?: PretrainedFiles,
 ): Promise<readonly string[] | undefined> {
   if (source === undefined) return void (await compute.initialize({ state }));
-  const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
-  const places = {
-    program: module === undefined ? process.cwd() : dirname(module),
-    checkpoints: checkpointDirectory(context),
-    job: context.config.job,
-  };
+  const places = placesOf(context);
   const { rank } = context.config;
   const group = hasShardedWeights(state) ? shards : undefined;
   const allGather = async <T>(own: T) =>
@@ -146,7 +170,31 @@ export async function initializeWeights(
     const own = { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) };
     await compute.initialize({ state: own, received: results[0]!.names! });
   }
-  if (match !== undefined && rank === 0) context.log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
+  return logMatch(context, match);
+}
+
+/** Like {@link initializeWeights}, for a replicated state that this rank reads alone. */
+export async function readInitialWeights(
+  context: Context,
+  compute: Pick<ComputeLink, 'initialize'>,
+  state: TrainingState,
+  source: string,
+): Promise<readonly string[] | undefined> {
+  const { match } = await compute.initialize({ state, initialWeights: { source, context: placesOf(context) } });
+  return logMatch(context, match);
+}
+
+function placesOf(context: Context) {
+  const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
+  return {
+    program: module === undefined ? process.cwd() : dirname(module),
+    checkpoints: checkpointDirectory(context),
+    job: context.config.job,
+  };
+}
+
+function logMatch({ config, log }: Context, match: Initialized['match']): readonly string[] | undefined {
+  if (match !== undefined && config.rank === 0) log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
   return match?.messages;
 }
 
