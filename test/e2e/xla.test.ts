@@ -45,6 +45,7 @@ describe("workers on XLA's CPU plugin @native", function () {
     const metrics = (await killed[0]!.get('/metrics')).text;
     assert.match(metrics, new RegExp(`^hayate_executables_total.*source="compiled".* ${files.length}$`, 'm'));
     assert.ok(Number(/^hayate_compilation_seconds_total.* (.*)$/m.exec(metrics)?.[1]) > 0);
+    assert.ok(Number(/^hayate_time_to_first_step_seconds.*phase="compiling".* (.*)$/m.exec(metrics)?.[1]) > 0);
     killed[1]!.signal('SIGKILL');
     assert.deepEqual(
       await exitsOf(killed),

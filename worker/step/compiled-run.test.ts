@@ -118,7 +118,8 @@ describe('runTraining on the XLA engine @native', () => {
       const posted: (number | string)[] = [];
       const running = trainSingleRank(training, {
         reducer: Object.assign(singleRankReducer(training), { check }),
-        post: (message) => posted.push(message.kind === 'step' ? message.step : message.kind),
+        post: (message) =>
+          message.kind === 'phase' || posted.push(message.kind === 'step' ? message.step : message.kind),
       });
       await assert.rejects(running, { name: 'AllReduceError', code: 'peerLost' });
       assert.deepEqual(posted, [1, 2, 3, 4, 5].slice(0, goodChecks));

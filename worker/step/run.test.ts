@@ -154,7 +154,7 @@ describe('runTraining', () => {
     const training = await build(everything, 8);
     const done = await trainSingleRank(training);
     const again = await trainSingleRank(training, { state: done.finished.state });
-    assert.deepEqual([again.posted, again.measured], [[], done.measured]);
+    assert.deepEqual([again.posted.filter(({ kind }) => kind !== 'phase'), again.measured], [[], done.measured]);
   });
 
   describe('without an all-reduce', () => {

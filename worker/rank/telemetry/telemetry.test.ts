@@ -156,7 +156,7 @@ describe('reports', () => {
 
   it("plots the loss of all ranks, and this rank's only until that is known", () => {
     const context = { config: config(), engine: 'wasm', settings: hostFloat32, clock: () => 0, now: () => new Date(0) };
-    const telemetry = new Telemetry(context as Context);
+    const telemetry = new Telemetry({ ...context, log: { info() {} } } as unknown as Context);
     for (const n of [1, 2, 3]) telemetry.stepped(step(n, 1));
     telemetry.recordLoss(1.77, 1);
     telemetry.recordLoss(0.5, 2);
