@@ -10,7 +10,7 @@ import { runTasks } from './tasks/pool.ts';
 export interface StateDigests {
   /** See {@link digestTensors}. The frozen weights come last. */
   tensors: readonly string[];
-  /** Covers the counters and all tensors. Ranks compare it during rendezvous. */
+  /** Covers the counters and all tensors. */
   state: string;
   /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
   weights: string;
@@ -31,6 +31,16 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
     state: sha256([JSON.stringify(countersOf(state)), ...lines]),
     weights: sha256(lines.filter((_, i) => variables.has(all[i] as StateTensor))),
   };
+}
+
+/**
+ * Equal on ranks that have the same counters and replicated tensors. It only has to detect accidents, and SHA-256
+ * would take as long as loading the weights.
+ */
+export async function replicaDigest(state: TrainingState): Promise<string> {
+  const tensors = replicated(allTensors(state));
+  const checksums = await runTasks(tensors, () => ({ kind: 'crc32' }));
+  return sha256([JSON.stringify(countersOf(state)), ...tensors.map((tensor, at) => line(tensor, checksums[at]!))]);
 }
 
 /** Covers the shards among `tensors`. See {@link shardDigest}. */

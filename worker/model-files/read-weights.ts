@@ -214,6 +214,8 @@ function storedBytes({ type, elements }: StoredValues): number {
 
 /** 256 KiB, which stay in the cache between their conversion and their use. */
 const floatsPerChunk = 2 ** 16;
+/** V8 collects the whole heap after every few large allocations, which would take as long as reading the weights. */
+const spareBuffers: WeakRef<ArrayBuffer>[] = [];
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */
 async function* floatChunks(
@@ -224,7 +226,9 @@ async function* floatChunks(
   const { type, quantization } = values;
   const { first = 0, end = values.elements } = range ?? {};
   const [offset, elements] = [values.offset + storedBytes({ ...values, elements: first }), end - first];
-  const stored = new storedArrays[type](Math.min(elements, chunkBytes / 4));
+  const buffer = spareBuffers.pop()?.deref() ?? new ArrayBuffer(chunkBytes);
+  using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
+  const stored = new storedArrays[type](buffer, 0, Math.min(elements, chunkBytes / 4));
   const floats = new Float32Array(Math.min(elements, floatsPerChunk));
   for (let at = 0; at < elements; at += stored.length) {
     const length = Math.min(stored.length, elements - at);

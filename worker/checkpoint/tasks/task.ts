@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { crc32 } from 'node:zlib';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
 import { quantizeNf4, transposeMatrix } from '../../engine/nf4.ts';
 import { allFinite } from '../../engine/tensor.ts';
@@ -10,6 +11,7 @@ import { blockBytes, byteChunks } from '../state-buffer.ts';
 /** An operation whose time grows with the size of a tensor. Its arrays should be in shared memory, or are copied. */
 export type Task =
   | { kind: 'sha256' }
+  | { kind: 'crc32' }
   | { kind: 'allFinite' }
   | { kind: 'fill'; fill: Fill }
   | { kind: 'transpose'; values: Float32Array; rows: number; window?: number }
@@ -19,6 +21,8 @@ export type Task =
 export interface TaskResults {
   /** Of each block, in hexadecimal and concatenated. */
   sha256: string;
+  /** Of each block, separated by commas. */
+  crc32: string;
   allFinite: boolean;
   fill: undefined;
   transpose: undefined;
@@ -33,6 +37,10 @@ export function runTask(task: Task, tensor: StateTensor): TaskResults[Task['kind
       return byteChunks(data, blockBytes)
         .map((block) => createHash('sha256').update(block).digest('hex'))
         .join('');
+    case 'crc32':
+      return byteChunks(data, blockBytes)
+        .map((block) => crc32(block))
+        .join();
     case 'allFinite':
       return allFinite(data);
     case 'fill':

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
 import type { Network, StartupPhase, Transfer } from '@hayate/crds/worker-config.ts';
-import { digestState } from '../../checkpoint/digest.ts';
+import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
@@ -217,11 +217,6 @@ function sha256(value: object): string {
 
 /** The stream starts with the counters of the state, as JSON padded to this size. On CPUs, the tensors follow. */
 const headerBytes = 1024;
-
-/** Equal on ranks that have the same counters and replicated tensors. */
-export async function replicaDigest({ tensors, frozen = [], ...counters }: TrainingState): Promise<string> {
-  return (await digestState({ ...counters, tensors: replicated(tensors), frozen: replicated(frozen) })).state;
-}
 
 /**
  * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that

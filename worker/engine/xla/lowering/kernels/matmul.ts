@@ -1,10 +1,16 @@
 import { elementsOf } from '../../../tensor.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { broadcast, broadcastShape, einsum, reshape, sizeOf } from '../stablehlo/ops.ts';
+import { broadcast, broadcastShape, einsum, materialize, reshape, sizeOf, transpose } from '../stablehlo/ops.ts';
 import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean; isFloat32?: boolean };
+
+const minSwappedElements = 2 ** 18;
+
+/** Whether a weight is larger than both the rows `x` and their product with it. */
+const isMuchLarger = (w: Tensor, x: Tensor) =>
+  elementsOf(w.shape) >= minSwappedElements && sizeOf(x, 0) < Math.min(...w.shape);
 
 function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, context: Context): Tensor {
   const precision = attrs.isFloat32 ? 'float32' : context.precision;
@@ -16,9 +22,15 @@ function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, 
   const asMatrix = (x: Tensor) => reshape(x, [elementsOf(x.shape.slice(0, -1)), sizeOf(x, -1)]);
   const asBatch = (x: Tensor) =>
     reshape(broadcast(x, [...batch, ...x.shape.slice(-2)]), [elementsOf(batch), ...x.shape.slice(-2)]);
+  const ofMatrices = (x: Tensor, w: Tensor) => {
+    if (context.platform === 'cuda' || left !== 'mk' || right !== 'nk' || !isMuchLarger(w, x))
+      return einsum(`${left},${right}->mn`, x, w, precision);
+    // On CPUs, XLA first transposes the right operand of x · Wᵀ. The barrier keeps it from undoing the swap.
+    return transpose(materialize(einsum('nk,mk->nm', w, x, precision)), [1, 0]);
+  };
   const product =
     isMatrix(b) && (isMatrix(a) || !attrs.transposeA)
-      ? einsum(`${left},${right}->mn`, asMatrix(a), asMatrix(b), precision)
+      ? ofMatrices(asMatrix(a), asMatrix(b))
       : einsum(`b${left},b${right}->bmn`, asBatch(a), asBatch(b), precision);
   // A reshape between the dot and its bias could hide the cuBLAS epilogue from XLA.
   const isPerColumn = [bias, preluActivationWeights].every((x) => x === undefined || x.shape.length <= 1);
