@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { digestState } from './digest.ts';
+import { digestState, replicaDigest } from './digest.ts';
 import { encodeCheckpoint } from './format.ts';
 import type { TrainingState } from './state.ts';
 import { decodeState } from './testing/decode-state.ts';
@@ -105,6 +105,8 @@ describe('digestState', () => {
     assert.equal((await digestState(slot)).weights, base.weights);
     assert.notEqual((await digestState(slot)).state, base.state);
     assert.notEqual((await digestState(weight)).weights, base.weights);
+    const replicas = await Array.fromAsync([state(4), state(4), slot, weight, { ...state(4), step: 5 }], replicaDigest);
+    assert.deepEqual([replicas[0], new Set(replicas).size], [replicas[1], 4]);
     assert.notEqual((await digestState({ ...state(4), step: 5 })).state, base.state);
   });
 });

@@ -228,7 +228,8 @@ async function* floatChunks(
   const [offset, elements] = [values.offset + storedBytes({ ...values, elements: first }), end - first];
   const buffer = spareBuffers.pop()?.deref() ?? new ArrayBuffer(chunkBytes);
   using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
-  const stored = new storedArrays[type](buffer, 0, Math.min(elements, chunkBytes / 4));
+  const capacity = chunkBytes / Math.max(4, storedArrays[type].BYTES_PER_ELEMENT);
+  const stored = new storedArrays[type](buffer, 0, Math.min(elements, capacity));
   const floats = new Float32Array(Math.min(elements, floatsPerChunk));
   for (let at = 0; at < elements; at += stored.length) {
     const length = Math.min(stored.length, elements - at);
