@@ -175,22 +175,47 @@ describe('a fully sharded language model that trains on four ranks, is killed an
   });
 });
 
-describe('Qwen3.5, packed and fully sharded over two pods @long', function () {
-  this.timeout(600_000);
+describe('a tiny checkpoint on two sharded pods that are killed once @long', function () {
+  this.timeout(900_000);
+  const jobs = [
+    ['qwen3_5-packed', 'Full', 3e-4],
+    ['granitemoe', 'Optimizer', 1e-4],
+    ['qwen3_moe-balanced', 'Full', 1e-4],
+    ['qwen3_5_moe-packed', 'Full', 1e-4],
+    ['glm4_moe', 'Full', 1e-4],
+    ['gemma4-packed', 'Full', 1e-4],
+    ['gemma4_moe', 'Full', 1e-4],
+  ] as const;
 
-  it('has the weights of transformers after three steps', async () => {
-    const rig = new WorkerRig();
-    try {
-      const job = { program: programNamed('qwen3-5'), worldSize: 2, globalBatchSize: 2, steps: 3, env: xla };
-      await complete(rig, { ...patience, ...job, sharding: 'Full' });
-      assert.equal(globSync(`${rig.directory}/checkpoints/uid-1/*/step-*3.shard-*`).length, 2);
-      const actual = await readSafetensors(`${rig.directory}/checkpoints/models/default/job/model.safetensors`);
-      const expected = await readSafetensors(fixture('qwen3_5-packed.reference.safetensors'));
-      assert.deepEqual([...Object.keys(actual), 'after', 'before', 'losses'].sort(), Object.keys(expected).sort());
-      for (const [name, { data }] of Object.entries(actual))
-        assert.ok(relativeError(data, expected[name]!.data) < 3e-4, name);
-    } finally {
-      await rig.close();
-    }
-  });
+  for (const [name, sharding, tolerance] of jobs)
+    it(`has the weights of transformers after three steps: ${name} with ${sharding}`, async () => {
+      const rig = new WorkerRig();
+      try {
+        const env = { ...xla, FIXTURE_CASE: name };
+        const job = {
+          ...patience,
+          program: programNamed('fixture'),
+          worldSize: 2,
+          globalBatchSize: 2,
+          steps: 3,
+          sharding,
+        };
+        const killed = rig.start({ ...job, everySteps: 1, env: { ...env, HANGS_AT_STEP: '3' } });
+        await killed[0]!.waitForOutput(/wrote \S+step-\d+/);
+        for (const worker of killed) worker.signal('SIGKILL');
+        await Promise.all(killed.map(({ ended }) => ended));
+        const { workers } = await complete(rig, { ...job, env, attempt: 2 });
+        assert.match(outputs(workers), /from step [12] to 3/);
+        const shards = globSync(`${rig.directory}/checkpoints/uid-1/*/step-*3.shard-*`);
+        assert.equal(shards.length, 2);
+
+        const actual = await readSafetensors(`${rig.directory}/checkpoints/models/default/job/model.safetensors`);
+        const expected = await readSafetensors(fixture(`${name}.reference.safetensors`));
+        assert.deepEqual([...Object.keys(actual), 'after', 'before', 'losses'].sort(), Object.keys(expected).sort());
+        for (const [key, { data }] of Object.entries(actual))
+          assert.ok(relativeError(data, expected[key]!.data) < tolerance, key);
+      } finally {
+        await rig.close();
+      }
+    });
 });

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { globSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
@@ -12,6 +12,8 @@ const methods = {
   LoRA: ['causal-lm', { lora: {} }],
   QLoRA: ['causal-lm', { lora: {}, quantization: 'nf4' }],
   DPO: ['dpo', {}],
+  'balanced experts': ['causal-lm', { routerAuxLossCoef: 0.1 }, 'granitemoe'],
+  'QLoRA on experts': ['causal-lm', { lora: { targetModules: 'all-linear' }, quantization: 'nf4' }, 'glm4_moe'],
 } as const;
 
 describe('fine-tuning with a sharded state', function () {
@@ -21,7 +23,10 @@ describe('fine-tuning with a sharded state', function () {
   afterEach(() => rig.close());
 
   function jobOf(method: keyof typeof methods, gradientAccumulationSteps: number): WorkerGroupOptions {
-    const [builtin, options] = methods[method];
+    const [builtin, options, base = 'llama3'] = methods[method];
+    const folder = path.join(rig.directory, base);
+    cpSync(fixture(base), folder, { recursive: true });
+    cpSync(fixture('llama3/tokenizer.json'), path.join(folder, 'tokenizer.json'));
     const data = path.join(rig.directory, 'data.jsonl');
     const rowOf = (at: number) =>
       builtin === 'dpo'
@@ -33,7 +38,7 @@ describe('fine-tuning with a sharded state', function () {
         .map((at) => JSON.stringify(rowOf(at)))
         .join('\n'),
     );
-    const model = { model: fixture('llama3'), config: { max_position_embeddings: 64 } };
+    const model = { model: folder, config: { max_position_embeddings: 64 } };
     const parameters = {
       ...model,
       ...options,

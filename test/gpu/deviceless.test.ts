@@ -166,6 +166,24 @@ describe('compiling for a GPU without one @e2e @linux', function () {
     assert.ok(memory.predictedPeakBytes < 80e9);
   });
 
+  const loraOnOneNode = [
+    'workers.replicas=1',
+    'training.globalBatchSize=32',
+    `training.parameters.lora=${JSON.stringify(lora)}`,
+  ];
+  for (const [title, model, fields] of [
+    ['Qwen3-30B-A3B with LoRA on 8', 'qwen3-30b-a3b', loraOnOneNode],
+    ['Qwen3-30B-A3B in full on 32', 'qwen3-30b-a3b', ['training.globalBatchSize=128']],
+    ['GLM-4.5-Air with LoRA on 8', 'glm-4.5-air', loraOnOneNode],
+  ] as const)
+    it(`fits ${title} H100 @long`, async () => {
+      const folder = `training.parameters.model=${import.meta.dirname}/${model}`;
+      const { engine, memory } = JSON.parse((await plan(withPlugin, '--json --gpu h100', folder, ...fields)).stdout);
+      console.log(`      ${formatBytes(memory.predictedPeakBytes)}`);
+      assert.equal(engine, 'xla');
+      assert.ok(memory.predictedPeakBytes < 80e9);
+    });
+
   it("refuses README's 8B job for a single L4, with advice @long", async () => {
     await assert.rejects(plan(withPlugin, '--gpu l4', ...oneGpu), {
       code: 2,

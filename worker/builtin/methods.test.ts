@@ -101,6 +101,24 @@ describe('fine-tuning methods', function () {
         assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7, String(losses[0]));
       });
 
+    it('balances the experts of the policy alone, and reports their imbalance @integration', async () => {
+      const train = async (more: object) => await (await open('dpo', 'granitemoe', pairs, more)).train();
+      const { losses, result } = await train({});
+      assertClose(losses, [Math.LN2]);
+      assert.ok(result.measured[0]!.metrics['expertImbalance']! > 1);
+      // The load-balancing loss is about num_experts_per_tok.
+      const balancing = (await train({ routerAuxLossCoef: 1 })).losses[0]! - Math.LN2;
+      assert.ok(balancing > 1.9 && balancing < 3, String(balancing));
+    });
+
+    for (const model of ['granitemoe', 'qwen3_moe', 'qwen3_5_moe', 'glm4_moe', 'gemma4', 'gemma4_moe'])
+      it(`trains ${model} with QLoRA in bfloat16 @long`, async () => {
+        const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
+        const { losses } = await (await open('dpo', model, pairs, qlora)).train('xla', { precision: 'bfloat16' });
+        assertClose(losses, [Math.LN2]);
+        assert.ok(losses.at(-1)! < Math.LN2, losses.join());
+      });
+
     it('trains the text model of Qwen3.5 with QLoRA in bfloat16 @long', async () => {
       const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
       const { losses } = await (await open('dpo', 'qwen3_5', pairs, qlora)).train('xla', { precision: 'bfloat16' });

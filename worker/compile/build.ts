@@ -37,6 +37,7 @@ import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
+import { describeLora } from './pretrained-weights.ts';
 import { stepWork } from './step-work.ts';
 import type { BuildSummary, Rivalry } from './summary.ts';
 import type { ModelledUpdate } from './update-operations.ts';
@@ -187,6 +188,7 @@ export async function planTraining(
     }),
     captured,
     notes: [
+      ...describeLora(described.model),
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),

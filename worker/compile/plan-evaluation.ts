@@ -78,7 +78,7 @@ export function orderEvaluation(
 }
 
 function outlineOptions(graph: Graph, { device, precision }: EngineSettings): OutlineOptions {
-  return { precision, recycling: true, forwardSegments: defaultForwardSegments(graph, device, false) };
+  return { device, precision, recycling: true, forwardSegments: defaultForwardSegments(graph, device, false) };
 }
 
 function sharedConstants(graph: Graph, trained: Graph): Map<ValueId, ValueId> {

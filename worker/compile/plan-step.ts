@@ -112,6 +112,7 @@ export function segmentedStep(
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
   const step = segmentTraining(captured, {
     optimizer,
+    device,
     precision,
     recycling,
     forwardSegments,

@@ -4,6 +4,7 @@ import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from '../hugging-face/load-weights.ts';
+import { isOfExperts } from '../hugging-face/state-dict.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
 import { dequantized, matchQuantized } from '../model-files/quantized-weights.ts';
@@ -13,6 +14,19 @@ import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../p
 import { ProgramError } from '../program/program-error.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
+
+/** Says which weights of a Hugging Face model LoRA trains. Empty without LoRA. */
+export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): string[] {
+  if (pretrained?.adapterConfig === undefined) return [];
+  const listed = (setting: string) => (pretrained.adapterConfig![setting] ?? []) as string[];
+  const shortNames = (names: string[]) => new Set(names.map((name) => /(\w*experts?\.)?\w+$/.exec(name)![0]));
+  const adapted = [...shortNames([...listed('target_modules'), ...listed('target_parameters')])];
+  const saved = [...shortNames(listed('modules_to_save'))].map((name) => `all of ${name}`);
+  const trained = `LoRA trains ${[...adapted, ...saved].join(', ')}`;
+  if (!pretrained.weights.some(isOfExperts)) return [trained];
+  const frozen = listed('target_parameters').length > 0 ? 'the routers' : 'the experts and their routers';
+  return [`${trained}; ${frozen} are frozen`];
+}
 
 /** Context for resolving the path or job name in `initialWeights`. */
 export interface WeightSourceContext {

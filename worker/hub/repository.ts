@@ -26,7 +26,7 @@ export interface Repository {
   unavailable?: DataUnavailableError;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
-  /** Set if `fetch` may download. Reads at most the first `bytes` of a file instead. */
+  /** Set if `fetch` would download weights. Reads at most the first `bytes` of a file instead. */
   readStart?: (name: string, bytes: number) => Promise<Buffer>;
 }
 
@@ -128,7 +128,8 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   const names = files.map(({ name }) => name);
   const readStart = async (name: string, bytes: number) =>
     Buffer.concat(await Array.fromAsync(client.download(commit, name, () => {}, bytes)));
-  return { source: { name: model, commit }, names, weightsBytes, fetch, readStart };
+  const mayDownload = names.some((name) => isWeights(name) && cache.find(commit, name) === undefined);
+  return { source: { name: model, commit }, names, weightsBytes, fetch, ...(mayDownload && { readStart }) };
 }
 
 function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {

@@ -136,7 +136,9 @@ export function buildModel(
     return {
       ...each,
       keys: each.keys.map(savedKey),
-      ...(each.otherKeys && { otherKeys: [each.keys, ...each.otherKeys] }),
+      ...(each.otherKeys && {
+        otherKeys: [...each.otherKeys.map((keys) => keys.map(savedKey)), each.keys, ...each.otherKeys],
+      }),
       ...(each.role === 'saved' && { adapterKeys: each.keys }),
       ...(each.tiedTo !== undefined && { tiedTo: savedKey(each.tiedTo) }),
       ...(isNew && { role: 'newHead' }),

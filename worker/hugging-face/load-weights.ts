@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { allTensors, type StateLayout, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
-import { type DownloadProgress, maxBytesOf, type Repository } from '../hub/repository.ts';
+import { type DownloadProgress, isWeights, maxBytesOf, type Repository } from '../hub/repository.ts';
 import { readConfined } from '../io/local-files.ts';
 import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
@@ -93,7 +93,7 @@ export async function peekKeys(repository: Repository): Promise<((key: string) =
   const file = weightsFiles.model.find((name) => repository.names.includes(name));
   if (file === undefined) return undefined;
   const readStart = async (bytes: number) => {
-    if (repository.readStart !== undefined) return await repository.readStart(file, bytes);
+    if (repository.readStart !== undefined && isWeights(file)) return await repository.readStart(file, bytes);
     const [path] = (await repository.fetch([file])) as [string];
     const content = Buffer.alloc(Math.min(bytes, (await defaultStorage.stat(path))?.bytes ?? 0));
     if (content.length > 0) await defaultStorage.read(path, 0, content);

@@ -90,6 +90,7 @@ describe('stages, against PEFT and transformers @e2e', function () {
     return JSON.parse(value);
   }
 
+  const bothProjections = ['experts.gate_up_proj', 'experts.down_proj'];
   const adapters: Record<string, [base: string, settings: object]> = {
     'all linear layers': ['llama3', { r: 2, lora_alpha: 6, target_modules: 'all-linear' }],
     'a name without a match, and rsLoRA': ['qwen2', { r: 3, use_rslora: true, target_modules: ['k_proj', 'fc1'] }],
@@ -97,6 +98,19 @@ describe('stages, against PEFT and transformers @e2e', function () {
     'a tied embedding and head': ['qwen3', { r: 2, target_modules: ['embed_tokens'], modules_to_save: ['lm_head'] }],
     'trainable tokens of a tied model': ['qwen3', { r: 2, trainable_token_indices: [31, 24] }],
     'a pattern in a multimodal model': ['gemma3-vision', { r: 2, target_modules: '.*language_model.*\\.(q|up)_proj' }],
+    'experts beside a dense layer': [
+      'qwen3_moe',
+      { r: 2, target_modules: ['q_proj', 'layers.1.mlp.down_proj'], target_parameters: bothProjections },
+    ],
+    'experts that are saved under other names': [
+      'granitemoe',
+      { r: 3, target_modules: [], target_parameters: bothProjections },
+    ],
+    'the first projection of the experts': [
+      'glm4_moe',
+      { r: 2, target_modules: ['v_proj'], target_parameters: ['experts.gate_up_proj'] },
+    ],
+    'an MLP, but not the experts beside it': ['gemma4_moe', { r: 2, target_modules: ['gate_proj', 'up_proj'] }],
   };
   for (const [title, [model, settings]] of Object.entries(adapters)) {
     it(`merges and continues an adapter of PEFT with ${title}`, async () => {
@@ -116,6 +130,17 @@ describe('stages, against PEFT and transformers @e2e', function () {
       assertClose(continued.after, await reference('load_adapter', { folder: adapter, ids }), 'the new adapter');
       const merged = await continued.write(exactMerge);
       assertClose(continued.after, await reference('load_model', { folder: merged, ids }), 'the merged export');
+    });
+  }
+
+  for (const model of ['qwen3_moe', 'qwen3_5_moe', 'glm4_moe', 'gemma4_moe']) {
+    it(`exports all-linear for ${model}, which PEFT and the next stage load`, async () => {
+      const lora = { rank: 2, targetModules: 'all-linear' } as const;
+      const { ids, before, after, write } = await train(fixture(model), { lora });
+      assert.ok(relativeError(after, before) > 0.01);
+      const adapter = await write();
+      assertClose(after, await reference('load_adapter', { folder: adapter, ids }), 'the adapter');
+      assertClose((await train(adapter, { lora })).before, after, 'the continued adapter');
     });
   }
 
@@ -251,7 +276,7 @@ describe('an adapter as the model @integration', function () {
 describe('an adapter of QLoRA as the model @native', function () {
   this.timeout(120_000);
   useFolders();
-  for (const model of ['llama3', 'gpt2']) {
+  for (const model of ['llama3', 'gpt2', 'granitemoe']) {
     it(`has the quantized weights that ${model} was trained with`, async () => {
       const qlora = { lora: { targetModules: 'all-linear' }, quantization: 'nf4' } as const;
       const first = await train(fixture(model), qlora, {}, 'xla');

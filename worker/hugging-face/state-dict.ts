@@ -31,7 +31,9 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
   const layouts = [mapping.keys, ...mapping.otherKeys];
   const isUsed = (key: string) => ['0', '1'].some((expert) => hasKey(key.replace('*', expert)));
   const keys = layouts.find((layout) => layout.some(isUsed)) ?? mapping.keys;
-  return { ...mapping, keys, otherKeys: layouts.filter((layout) => layout.join() !== keys.join()) };
+  const others = new Map(layouts.map((layout) => [layout.join(), layout]));
+  others.delete(keys.join());
+  return { ...mapping, keys, otherKeys: [...others.values()] };
 }
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;

@@ -34,7 +34,10 @@ const qwen3 = {
   head_dim: 128,
   tie_word_embeddings: true,
 };
+/** A quarter of the layers of Qwen3-30B-A3B. */
+const qwen3Moe = { model_type: 'qwen3_moe', num_hidden_layers: 12, head_dim: 128, norm_topk_prob: true };
 const tiny = { ...qwen3, vocab_size: 64, hidden_size: 16, intermediate_size: 32, num_hidden_layers: 1, head_dim: 8 };
+const tinyMoe = { ...tiny, model_type: 'qwen3_moe', num_experts: 4, num_experts_per_tok: 2, moe_intermediate_size: 8 };
 const chats = { sequenceLength: 2048, batchSize: 4, isPacked: true };
 
 export const cases: Readonly<Record<string, Case>> = {
@@ -44,8 +47,10 @@ export const cases: Readonly<Record<string, Case>> = {
   'qwen3-0.6b-masked': { config: qwen3, ...chats, isMasked: true },
   'llama-1b-16k': { config: llama1b, sequenceLength: 16_384, batchSize: 1, isPacked: false },
   'llama-8b-qlora': { config: llama8b, ...chats, batchSize: 1, loraRank: 16, quantization: 'nf4' },
+  'qwen3-moe-lora': { config: qwen3Moe, ...chats, loraRank: 16 },
   bert: { config: { model_type: 'bert' }, sequenceLength: 512, batchSize: 16, isPacked: false },
   tiny: { config: tiny, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },
+  'tiny-moe': { config: tinyMoe, sequenceLength: 64, batchSize: 2, isPacked: true, loraRank: 2 },
 };
 
 /**

@@ -4,7 +4,7 @@
  * CUDA plugin.
  */
 import { spawn } from 'node:child_process';
-import { mkdtempDisposableSync, writeFileSync } from 'node:fs';
+import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
@@ -34,6 +34,13 @@ const llama70b = {
   max_position_embeddings: 131_072,
   rope_theta: 500_000,
 };
+const published = (name: string) =>
+  JSON.parse(readFileSync(new URL(`../../gpu/${name}/config.json`, import.meta.url), 'utf8'));
+const loraOnOneNode = {
+  'workers.replicas': 1,
+  'training.globalBatchSize': 32,
+  'training.parameters.lora': { rank: 16, targetModules: 'all-linear' },
+};
 const longSamples = { 'training.parameters.sequenceLength': 32_768, 'training.globalBatchSize': 32 };
 
 const jobs: Readonly<Record<string, Job>> = {
@@ -54,6 +61,19 @@ const jobs: Readonly<Record<string, Job>> = {
     isCompiled: false,
     targetSeconds: 25,
   },
+  'qwen3-30b-a3b-lora': {
+    config: published('qwen3-30b-a3b'),
+    fields: loraOnOneNode,
+    isCompiled: false,
+    targetSeconds: 60,
+  },
+  'qwen3-30b-a3b': {
+    config: published('qwen3-30b-a3b'),
+    fields: { 'training.globalBatchSize': 128 },
+    isCompiled: false,
+    targetSeconds: 60,
+  },
+  'glm-4.5-air-lora': { config: published('glm-4.5-air'), fields: loraOnOneNode, isCompiled: false, targetSeconds: 60 },
   'qwen3-32b': {
     config: { ...qwen3, hidden_size: 5120, intermediate_size: 25_600, num_hidden_layers: 64, num_attention_heads: 64 },
     fields: longSamples,

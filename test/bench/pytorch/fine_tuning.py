@@ -20,8 +20,13 @@ def build_model(case, attention, device, is_mixed):
         return model
     import peft
 
+    targets = {"target_modules": "all-linear"}
+    if config.model_type == "qwen3_moe":
+        # PEFT's all-linear would also adapt the routers, and double the rank of gate_up_proj.
+        experts = ["experts.gate_up_proj", "experts.down_proj"]
+        targets = {"target_modules": ["q_proj", "k_proj", "v_proj", "o_proj"], "target_parameters": experts}
     # PEFT keeps the adapters of a bfloat16 model in float32.
-    return peft.get_peft_model(model, peft.LoraConfig(r=case["loraRank"], target_modules="all-linear"))
+    return peft.get_peft_model(model, peft.LoraConfig(r=case["loraRank"], **targets))
 
 
 def compile_regions(model):

@@ -66,6 +66,14 @@ const named: readonly Item[] = [
     imports: [],
   }),
   bench('llama-1b', 'fine-tuning --cases llama-1b', 70, 'fine-tuning --cases tiny --attentions sdpa --steps 2', peft),
+  tests('experts', /mixture of experts/, 420),
+  bench(
+    'qwen3-moe-lora',
+    'fine-tuning --cases qwen3-moe-lora',
+    70,
+    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
+    peft,
+  ),
   ...['llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert'].map((name) =>
     bench(name, `fine-tuning --cases ${name}`, name === 'bert' ? 20 : 70, '', peft),
   ),

@@ -16,6 +16,7 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'packed and sliding-window attention': { one: ['attention'] },
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
+  'mixtures of experts': { one: ['experts'] },
   'an 8B model with LoRA, to its export': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
   'recovery from repeated kills': { one: ['five-kills'] },
@@ -185,7 +186,7 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   'fine-tuning': {
-    items: ['llama-1b', 'llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert', 'llama-8b-qlora'],
+    items: ['llama-1b', 'llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert', 'llama-8b-qlora', 'qwen3-moe-lora'],
     header: ['case', 'Hayate', 'PyTorch', 'speedup'],
     rows: (figures: FineTuning[], item) => {
       const ours = figures.find(({ attention }) => attention === undefined);

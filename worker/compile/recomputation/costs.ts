@@ -1,5 +1,6 @@
 import { type Computation, type ElementType, elementBytes, tensorBytes } from '../../engine/computation.ts';
 import type { EngineSettings } from '../../engine/engine.ts';
+import { blockedWork, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { macCount, nodeCost } from '../../graph/cost-model.ts';
 import { type Graph, inputsOf, isView, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
@@ -43,7 +44,7 @@ export function eagerCosts(graph: Graph): Costs {
 export function compiledCosts(
   graph: Graph,
   types: readonly ElementType[],
-  precision: EngineSettings['precision'],
+  { device, precision }: Pick<EngineSettings, 'device' | 'precision'>,
 ): Costs {
   const bytesOf = (id: ValueId) =>
     elementsOf((graph.values[id] as Value).shape) * elementBytes[types[id] as ElementType];
@@ -63,11 +64,14 @@ export function compiledCosts(
     if (isFusible(node)) return 'fused';
     return node.kernel.startsWith('Attention') ? 'attention' : 'other';
   };
-  const work = graph.nodes.map((node) => ({
-    flops: isContraction(node) ? 2 * macCount(graph, node) : 0,
-    bytes: trafficOf(node),
-    kind: kindOf(node),
-  }));
+  const work = graph.nodes.map((node): KernelWork => {
+    const grouped = groupedMatMulOf(node, (id) => graph.values[id]!.shape);
+    if (grouped === undefined)
+      return { flops: isContraction(node) ? 2 * macCount(graph, node) : 0, bytes: trafficOf(node), kind: kindOf(node) };
+    const { macs, temporaries } = blockedWork(grouped, device);
+    const copiedBytes = 2 * temporaries * elementBytes[types[node.outputs[0]!]!];
+    return { flops: 2 * macs, bytes: trafficOf(node) + copiedBytes, kind: 'other' };
+  });
   const timeOf = ({ id }: Node) => {
     const { flops, bytes, kind } = work[id]!;
     const slowdown = kind === 'attention' ? attentionSlowdown : 1;

@@ -15,6 +15,8 @@ import { StepValues } from './step-values.ts';
 
 export interface OutlineOptions {
   precision: EngineSettings['precision'];
+  /** Only for the costs. Default: the CPU. */
+  device?: EngineSettings['device'];
   recycling: boolean;
   /** See {@link partition}. */
   forwardSegments?: number | undefined;
@@ -69,7 +71,7 @@ export class Outliner {
   readonly #nodes: Node[] = [];
 
   constructor(captured: Graph, options: OutlineOptions) {
-    const { precision, recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
+    const { precision, device = 'cpu', recycling, forwardSegments, recomputation = 0, shardedWeights } = options;
     const graph = rewrite(captured);
     this.source = graph;
     const parts = once(graph, `partition ${forwardSegments}`, () => partition(graph, forwardSegments));
@@ -77,11 +79,11 @@ export class Outliner {
     this.#segmentOf = parts.segmentOf;
     const weights = [...graph.variables, ...graph.constants.map(({ weight = '', value }) => ({ name: weight, value }))];
     this.sharded = new Map(weights.flatMap(({ name, value }) => (shardedWeights?.has(name) ? [[name, value]] : [])));
-    const typing = `${precision} ${[...this.sharded.values()].join()}`;
+    const typing = `${device} ${precision} ${[...this.sharded.values()].join()}`;
     const types = once(graph, `types ${typing}`, () =>
       assignElementTypes(graph, precision, new Set(this.sharded.values())),
     );
-    const costs = once(graph, `costs ${typing}`, () => compiledCosts(graph, types, precision));
+    const costs = once(graph, `costs ${typing}`, () => compiledCosts(graph, types, { device, precision }));
     const inlined = once(graph, `inlined ${recycling}`, () => recomputedNodes(graph, recycling));
     const selected = once(graph, `selected ${typing} ${recycling} ${forwardSegments} ${recomputation}`, () =>
       selectRecomputed({ graph, partition: parts, costs, inlined, pinned: comparedValues(graph) }, recomputation),

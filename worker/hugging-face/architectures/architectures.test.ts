@@ -3,10 +3,21 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { openEngine } from '../../engine/open.ts';
+import { skipTest } from '../../engine/testing/skip.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
 import { trainedModel, writeModel } from '../../export/write-model.ts';
 import { defaultStorage } from '../../storage/open-storage.ts';
-import { addSmolLm3, cases, fineTune, fixture, readSafetensors, relativeError } from '../testing/fine-tune.ts';
+import {
+  addMixtral,
+  addSmolLm3,
+  cases,
+  fineTune,
+  fixture,
+  readSafetensors,
+  relativeError,
+} from '../testing/fine-tune.ts';
+
+const hasExperts = (name: string) => /moe|mixtral/.test(name);
 
 /** Of the models that do not have two. */
 const attentionLayers: Readonly<Record<string, number>> = {
@@ -23,6 +34,7 @@ describe('tiny Hugging Face checkpoints', function () {
   this.timeout(120_000);
   let folder: string;
   before(addSmolLm3);
+  before(addMixtral);
   beforeEach(() => {
     folder = mkdtempSync(join(tmpdir(), 'hayate-hugging-face-'));
   });
@@ -49,7 +61,7 @@ describe('tiny Hugging Face checkpoints', function () {
       assert.deepEqual(shape, expected[key]?.shape, key);
       const error = relativeError(data, expected[key]?.data);
       assert.ok(
-        error < (/moe|gemma4/.test(name) ? 1e-4 : 3e-4) || key.endsWith('num_batches_tracked'),
+        error < (hasExperts(name) || name.startsWith('gemma4') ? 1e-4 : 3e-4) || key.endsWith('num_batches_tracked'),
         `${key}: ${error}`,
       );
     }
@@ -69,9 +81,10 @@ describe('tiny Hugging Face checkpoints', function () {
   }
 
   for (const name of Object.keys(cases)) {
-    it(`${name}: logits, three AdamW steps and the export match transformers`, () => assertMatches(name, 'wasm'));
+    it(`${name}: logits, three AdamW steps and the export match transformers${hasExperts(name) ? ' @integration' : ''}`, () =>
+      assertMatches(name, 'wasm'));
 
-    it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed'].includes(name) ? '@native' : '@long'}`, async () => {
+    it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed', 'glm4_moe-lora'].includes(name) ? '@native' : '@long'}`, async () => {
       const given = cases[name]!;
       const { captured } = await assertMatches(name, 'xla');
       assert.equal(
@@ -80,4 +93,11 @@ describe('tiny Hugging Face checkpoints', function () {
       );
     });
   }
+
+  for (const name of ['qwen3_moe-balanced', 'glm4_moe-lora', 'glm4_moe-collapsed', 'gemma4_moe'])
+    it(`${name}: a mixture of experts matches transformers on a GPU @gpu`, async function () {
+      // HAYATE_TEST_DEVICE=cpu is a dry run.
+      if (process.env['HAYATE_TEST_DEVICE'] === undefined) return skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+      await assertMatches(name, 'xla');
+    });
 });

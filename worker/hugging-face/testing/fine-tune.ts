@@ -49,6 +49,8 @@ export const smolLm3 = join(import.meta.dirname, '../../../deploy/examples/huggi
 
 /** Defines the guide's architecture, as a job does. */
 export const addSmolLm3 = () => loadProgram({ builtin: 'causal-lm', architecture: smolLm3 }, '/');
+export const addMixtral = () =>
+  loadProgram({ builtin: 'causal-lm', architecture: join(smolLm3, '../mixtral.ts') }, '/');
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
 export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}, batchSize = 2) {

@@ -1,7 +1,7 @@
 """Reference numbers from transformers and PEFT, in float32 and without dropout.
 
 reference.py fixtures [PATTERN]       rewrites fixtures/: tiny random checkpoints and their references, or those that match;
-                                      run methods_reference.py afterwards
+                                      run methods_reference.py and experts_reference.py afterwards
 reference.py compare CASE EXPORT OUT  writes the reference of a case (JSON) to OUT, with the logits of Hayate's EXPORT
 reference.py compare_all CASES FOLDER the same for each case N, with the exports FOLDER/N and FOLDER/N-merged
 
@@ -229,6 +229,11 @@ def tiny_models():
     large = {"layer_types": alternating, "hidden_size_per_layer_input": 0, "attention_k_eq_v": True, "num_key_value_heads": 2}
     large |= {"num_global_key_value_heads": 1, "enable_moe_block": True, "num_experts": 4, "top_k_experts": 2}
     yield "gemma4_moe", t.Gemma4ForCausalLM(t.Gemma4TextConfig(**gemma | large, moe_intermediate_size=5))
+    yield "mixtral", t.MixtralForCausalLM(t.MixtralConfig(**text | top2, num_local_experts=3))
+    routing = {"n_routed_experts": 4, "num_experts_per_tok": 1, "norm_topk_prob": False}
+    collapsed = t.Glm4MoeForCausalLM(t.Glm4MoeConfig(**text, **routing, **glm))
+    collapsed.model.layers[1].mlp.gate.e_score_correction_bias[2] = 5  # All tokens go to this expert.
+    yield "glm4_moe-collapsed", collapsed
 
 
 def fixtures(only=""):

@@ -11,7 +11,9 @@ torch.set_num_threads(1)
 
 def whole_model(folder, **overrides):
     config = transformers.AutoConfig.from_pretrained(folder, **overrides)
-    return getattr(transformers, config.architectures[0]).from_pretrained(folder, config=config, dtype=torch.float32)
+    model_class = getattr(transformers, config.architectures[0])
+    # The grouped matmul of PyTorch needs aligned sizes.
+    return model_class.from_pretrained(folder, config=config, dtype=torch.float32, experts_implementation="eager")
 
 
 @torch.no_grad()

@@ -7,6 +7,7 @@ import { openEngine } from '../../../open.ts';
 import { generator } from '../../../random.ts';
 import { elementsOf, type HostData } from '../../../tensor.ts';
 import { testSettings } from '../../../testing/native-setup.ts';
+import { skipTest } from '../../../testing/skip.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { assertClose, openTestClient, runComputation } from '../testing/run-cases.ts';
 
@@ -139,5 +140,26 @@ describe(`the grouped matmul of XLA on the ${testSettings.device} @native`, func
         for (const [at, expected] of expectedOf(operands).entries()) assertClose(results[at]!.data, expected, 1e-5);
       });
     }
+  }
+});
+
+describe('the grouped matmul of a mixture of experts in bfloat16 @gpu', function () {
+  this.timeout(120_000);
+  let client: PjrtClient | undefined;
+  before(function () {
+    // HAYATE_TEST_DEVICE=cpu is a dry run.
+    if (process.env['HAYATE_TEST_DEVICE'] === undefined) return skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+    client = openTestClient(this);
+  });
+  after(() => client?.dispose());
+
+  for (const [title, groupOf] of Object.entries(routings)) {
+    it(`multiplies ${title}, with the same bits each time`, () => {
+      const operands = operandsFor(groupOf);
+      const run = () => runComputation(client!, computation, operands, 'bfloat16', 'cuda').outputs;
+      const results = run();
+      for (const [at, expected] of expectedOf(operands).entries()) assertClose(results[at]!.data, expected, 2e-2);
+      assert.deepEqual(run(), results);
+    });
   }
 });
