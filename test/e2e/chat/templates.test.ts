@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process';
 import {
   existsSync,
   mkdirSync,
+  mkdtempDisposableSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -22,7 +23,7 @@ import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts'
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
 
 const packages = ['trl==1.20.0', 'jinja2==3.1.6', 'markupsafe==3.0.4'];
-/** The only templates that may refuse a chat which they can render. None is of a supported model family. */
+/** The only templates that may refuse a chat which they can render. Of the supported model families, only Gemma 4 has some. */
 const mayRefuse = [
   // The Jinja library lacks a method, a filter or a syntax that these use.
   /^deepseekv4_1_flash/,
@@ -323,6 +324,27 @@ describe('Jinja expressions @e2e', function () {
 
 describe("TRL's chat templates", function () {
   this.timeout(3_600_000);
+
+  it("train only Gemma 4's answers, each with the end of its turn @e2e", async () => {
+    const templates = join(install(), 'trl/chat_templates');
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
+    const files = readdirSync(templates).filter((file) => file.startsWith('gemma4'));
+    assert.ok(files.length >= 10);
+    const roles = ['system', 'user', 'assistant', 'user', 'assistant'];
+    const messages = roles.map((role, at) => ({ role, content: `Text ${at}.` }));
+    for (const file of files) {
+      const source = readFileSync(join(templates, file), 'utf8');
+      const tokenizer = await tokenizerFor(join(folder.path, file), source);
+      const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate: source, assistantOnlyLoss: true });
+      const runs = runsOf(encoder.encodeRow({ messages }, 'messages', {}).sequences);
+      const trained = runs.map(({ ids }) => tokenizer.decode(ids).trimEnd());
+      assert.deepEqual(trained, ['Text 2.<turn|>', 'Text 4.<turn|>'], file);
+      // Unless they are asked to think, the large models are prompted with an empty thought.
+      for (const { before } of runs)
+        assert.match(tokenizer.decode(before), /^<s><\|turn>system\n[^]*<\|turn>model\n(<\|channel>thought\n<channel\|>)?$/, file);
+    }
+  });
+
   for (const [numRuns, tag] of [
     [5, '@e2e'],
     [40, '@long'],

@@ -4,7 +4,7 @@ import { allTensors } from '../../checkpoint/state-buffer.ts';
 import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
-import { matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
+import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
 import type { PieceReceivers } from '../../membership/pieces.ts';
 import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
@@ -54,7 +54,8 @@ export async function initialize(
     throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
   await initializeState(initializers, state, fit.matched);
-  const match = { messages: matchMessages(fit, source), isPoor: isPoorMatch(fit), names: fit.matched };
+  const messages = [...matchMessages(fit, source), ...describeLora(model)];
+  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched };
   return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
 }
 
