@@ -26,8 +26,10 @@ export interface StepResult {
 
 const { model, batches, batchSize, length, steps } = JSON.parse(process.argv[2]!) as StepCase;
 const { build } = await fromPretrained(model);
-/** Steps overlap, so the first and the last of each batch are not timed. */
-const stepsPerBatch = steps + 2;
+const warmUpSteps = 2;
+const schedule = batches.flatMap((batch, at) =>
+  Array.from({ length: at === 0 ? warmUpSteps + steps : steps }, () => batch),
+);
 const program = defineTraining({
   model: (tf) => build(tf, { sequenceLength: length }),
   loss: 'sparseSoftmaxCrossEntropy',
@@ -35,9 +37,9 @@ const program = defineTraining({
   optimizer: () => ({ kind: 'adamw', learningRate: 1e-9, clip: { globalNorm: 1 } }),
   *data() {
     for (;;) {
-      for (const { distinctTokens } of batches) {
-        const ids = Int32Array.from({ length: batchSize * length }, (_, at) => (at * 1009) % distinctTokens);
-        for (let step = 0; step < stepsPerBatch; step++) yield { x: ids, y: ids };
+      for (const { distinctTokens } of schedule) {
+        const x = Int32Array.from({ length: batchSize * length }, (_, at) => (at * 1009) % distinctTokens);
+        yield { x, y: x.map((_, at) => at % length) };
       }
     }
   },
@@ -47,7 +49,8 @@ const { training, state } = await start(program, await openEngine('xla'), {}, ba
 const ends: { cpuSeconds: number; loss: number }[] = [];
 await trainSingleRank(training, {
   state,
-  steps: batches.length * stepsPerBatch,
+  // The last step also waits for the final state.
+  steps: schedule.length + 1,
   checkpointEverySteps: Number.MAX_SAFE_INTEGER,
   post(message) {
     const { user, system } = process.cpuUsage();
@@ -55,8 +58,8 @@ await trainSingleRank(training, {
   },
 });
 const results = batches.map(({ routing }, at): StepResult => {
-  const own = ends.slice(at * stepsPerBatch, (at + 1) * stepsPerBatch - 1);
+  const own = ends.slice(warmUpSteps - 1 + at * steps, warmUpSteps + (at + 1) * steps);
   const cpuSeconds = (own.at(-1)!.cpuSeconds - own[0]!.cpuSeconds) / steps;
-  return { side: 'Hayate', routing, cpuSeconds, firstLoss: own[0]!.loss };
+  return { side: 'Hayate', routing, cpuSeconds, firstLoss: own[1]!.loss };
 });
 console.log(JSON.stringify(results));

@@ -19,7 +19,7 @@ def measure(case, implementation):
         layer.compile()
 
     def step(ids):
-        loss = model(ids, labels=ids, shift_labels=ids).loss
+        loss = model(ids, labels=ids, shift_labels=torch.arange(ids.shape[1]).repeat(len(ids), 1)).loss
         loss.backward()
         torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
         optimizer.step()
@@ -28,10 +28,10 @@ def measure(case, implementation):
 
     for batch in case["batches"]:
         ids = (torch.arange(case["batchSize"] * case["length"]) * 1009 % batch["distinctTokens"]).view(-1, case["length"])
-        first_loss = step(ids)
-        start = time.process_time()
-        for _ in range(case["steps"]):
+        if batch is case["batches"][0]:
             step(ids)
+        start = time.process_time()
+        first_loss, *_ = [step(ids) for _ in range(case["steps"])]
         seconds = (time.process_time() - start) / case["steps"]
         result = {"side": f"transformers, {implementation}", "routing": batch["routing"]}
         yield result | {"cpuSeconds": seconds, "firstLoss": first_loss} | ({} if compiles else {"imbalance": imbalance(model, ids)})

@@ -23,7 +23,10 @@ describe('the chat example with a published mixture of experts @long', function 
   let directory: string;
   let validations: { metrics: { loss: number; expertImbalance: number } }[];
   const hayate = (...args: string[]) =>
-    promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
+    promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], {
+      cwd: directory,
+      env: { ...process.env, HAYATE_ENGINE: 'xla' },
+    });
 
   before(async () => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-experts-'));

@@ -212,7 +212,11 @@ function callRequest(values: string, example: string): string {
 
 /** For each template, the text of each request, or null for an error. A request is the JSON text of the variables. */
 function renderInPython(library: string, templates: { source: string; requests: string[] }[]): (string | null)[][] {
-  const options = { input: JSON.stringify(templates), env: { ...process.env, PYTHONPATH: library }, maxBuffer: 1 << 30 };
+  const options = {
+    input: JSON.stringify(templates),
+    env: { ...process.env, PYTHONPATH: library },
+    maxBuffer: 1 << 30,
+  };
   return JSON.parse(String(execFileSync('python3', [join(import.meta.dirname, 'render.py')], options)));
 }
 
@@ -254,7 +258,9 @@ function check(
   });
   const requests = chats.flatMap(({ turns }) => turns.flatMap(({ prompts, whole }) => [whole, ...prompts]));
   const withValues = valueRequests.map(([values, tool]) => callRequest(values, tool));
-  const texts = renderInPython(library, [{ source, requests: [...requests.map((each) => JSON.stringify(each)), ...withValues] }])[0]!;
+  const texts = renderInPython(library, [
+    { source, requests: [...requests.map((each) => JSON.stringify(each)), ...withValues] },
+  ])[0]!;
   const differences = withValues.flatMap((request, at) => {
     const expected = texts[requests.length + at] ?? null;
     const actual = renderHere(source, request);
@@ -297,9 +303,13 @@ function check(
 }
 
 const expressions = [
-  ...'a, [a], a ~ b, a == b, a in b, a and b, a or b, not a, a[b], a.items is defined, a.length, a[-1], a[1:], a[::-1]'.split(', '),
+  ...'a, [a], a ~ b, a == b, a in b, a and b, a or b, not a, a[b], a.items is defined, a.length, a[-1], a[1:], a[::-1]'.split(
+    ', ',
+  ),
   ...["'' + a", '[b] + a', '(a, b)', "a['items'] is string", 'a.items() | list', 'a.get(b, 0)', "{'k': a}.k"],
-  ...['strip()', "rstrip('a😀')", 'split()', 'split(none, 1)', 'split(b, 1)', 'replace(b, "x")', 'startswith(b)'].map((call) => `a.${call}`),
+  ...['strip()', "rstrip('a😀')", 'split()', 'split(none, 1)', 'split(b, 1)', 'replace(b, "x")', 'startswith(b)'].map(
+    (call) => `a.${call}`,
+  ),
   ...'string trim length list first upper capitalize indent tojson tojson(indent=2) tojson(true,sort_keys=true) join(",") default(b,true) dictsort items|list select|list map("string")|list reject("equalto",b)|list'
     .split(' ')
     .map((filter) => `a | ${filter}`),
@@ -341,7 +351,11 @@ describe("TRL's chat templates", function () {
       assert.deepEqual(trained, ['Text 2.<turn|>', 'Text 4.<turn|>'], file);
       // Unless they are asked to think, the large models are prompted with an empty thought.
       for (const { before } of runs)
-        assert.match(tokenizer.decode(before), /^<s><\|turn>system\n[^]*<\|turn>model\n(<\|channel>thought\n<channel\|>)?$/, file);
+        assert.match(
+          tokenizer.decode(before),
+          /^<s><\|turn>system\n[^]*<\|turn>model\n(<\|channel>thought\n<channel\|>)?$/,
+          file,
+        );
     }
   });
 

@@ -162,9 +162,7 @@ export function lowerModule(
   const options =
     platform === 'cuda'
       ? gpuOptions(settings.deterministic || isReplicated, loopIterations)
-      : isReplicated
-        ? portableCpuOptions
-        : cpuOptions;
+      : cpuOptionsOf(computation);
   const key = createHash('sha256')
     .update(JSON.stringify([fingerprint, options]))
     .update(text)
@@ -188,6 +186,13 @@ const portableCpuOptions: XlaOptions = {
   xla_cpu_max_isa: 'SSE4_2',
   xla_cpu_experimental_ynn_fusion_type: '',
 };
+
+function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
+  if (isReplicated) return portableCpuOptions;
+  const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
+  // The default emitters take three times as long for a gather of rows that is fused with anything.
+  return hasExperts ? { ...cpuOptions, xla_cpu_use_fusion_emitters: false } : cpuOptions;
+}
 
 function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
   return {
