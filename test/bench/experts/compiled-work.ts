@@ -97,8 +97,9 @@ export async function compiledWork(
   const gpu = gpuModels.find(({ name }) => name === 'h100')!;
   const compiler = new DevicelessCompiler(gpu, { device: 'gpu', precision: 'bfloat16' }, env);
   const measure = async (computation: Computation, { topK }: Sizes) => {
+    for (const earlier of globSync(join(folder, '*'))) rmSync(earlier, { recursive: true });
     await compiler.compile([computation], {});
-    const file = globSync(join(folder, '*_after_optimizations.txt')).sort().at(-1)!;
+    const file = globSync(join(folder, '*.hayate.*_after_optimizations.txt'))[0]!;
     const floats = computation.values.filter(({ type }) => type === 'bf16').map(({ shape }) => shape);
     const isGradient = computation.calls[0]!.kernel === 'GroupedLinearGrad';
     const neededFlops = 2 * tokens * topK * elementsOf(floats[isGradient ? 2 : 1]!.slice(1));

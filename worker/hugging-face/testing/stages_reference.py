@@ -37,7 +37,8 @@ def load_adapter(folder, ids):
     """As the guide says: the base model grows to the vocabulary that the adapter was trained with."""
     base = whole_model(peft.PeftConfig.from_pretrained(folder).base_model_name_or_path)
     trained = transformers.AutoConfig.from_pretrained(f"{folder}/base_config.json")
-    base.resize_token_embeddings(trained.get_text_config().vocab_size)
+    if trained.get_text_config().vocab_size != base.config.get_text_config().vocab_size:
+        base.resize_token_embeddings(trained.get_text_config().vocab_size)
     return logits_of(peft.PeftModel.from_pretrained(base, folder), ids)
 
 
