@@ -76,10 +76,13 @@ defineArchitecture({
   config: gemma4Config
     .refine(...oneTypePerLayer)
     .refine(hasKeysToShare, { path: ['num_kv_shared_layers'], error: 'no earlier layer has the same type' })
-    .refine((config) => config.hidden_size_per_layer_input === 0 || config.vocab_size <= config.vocab_size_per_layer_input, {
-      path: ['vocab_size'],
-      error: 'the inputs of the layers have only vocab_size_per_layer_input rows, so no tokens can be added',
-    })
+    .refine(
+      (config) => config.hidden_size_per_layer_input === 0 || config.vocab_size <= config.vocab_size_per_layer_input,
+      {
+        path: ['vocab_size'],
+        error: 'the inputs of the layers have only vocab_size_per_layer_input rows, so no tokens can be added',
+      },
+    )
     .refine(hasExpertSizes, {
       path: ['enable_moe_block'],
       error: 'it needs num_experts, top_k_experts and moe_intermediate_size',
