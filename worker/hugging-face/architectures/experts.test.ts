@@ -119,7 +119,7 @@ describe('mixtures of experts @integration', function () {
     const faults: Record<string, [(weights: StateDict) => void, RegExp]> = {
       missing: [(weights) => delete weights[key(0)], /lack model.layers.2.mlp.experts.0.up_proj.weight$/],
       misshapen: [
-        (weights) => (weights[key(4)]!.shape = [8, 3]),
+        (weights) => (weights[key(4)] = { ...weights[key(4)]!, shape: [8, 3] }),
         /experts.4.up_proj.weight \(\[3, 8\] here, \[8, 3\] in the file\)$/,
       ],
       surplus: [(weights) => (weights[key(6)] = weights[key(5)]!), /also have model.layers.2.mlp.experts.6.up_proj/],
