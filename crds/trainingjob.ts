@@ -4,6 +4,7 @@ import { type CelRule, withRules } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
+import { elasticStatus } from './elastic.ts';
 import { failure, failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
 import { jobDefaults } from './job-defaults.ts';
@@ -197,6 +198,7 @@ export type ConditionType =
   | 'DataPrepared'
   | 'InitialWeightsMatched'
   | 'Reconciling'
+  | 'ReducedSize'
   | 'Running'
   | 'Restarting'
   | 'Stalled'
@@ -268,7 +270,11 @@ export const progress = z.object({
     .describe(
       "Seconds from the start of rank 0's attempt to the end of its first step, by what it waited for: starting, data, planning, compiling, connecting, downloading, loading, validating and firstStep.",
     ),
-  resumedFrom: z.string().max(1024).optional().describe('The checkpoint or in-memory snapshot that the attempt resumed from.'),
+  resumedFrom: z
+    .string()
+    .max(1024)
+    .optional()
+    .describe('The checkpoint or in-memory snapshot that the attempt resumed from.'),
   validation: validation.optional().describe('Latest validation metrics.'),
   best: validation.optional().describe('Validation metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
@@ -358,6 +364,7 @@ export const trainingJobStatus = z.object({
       'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
     ),
   scheduling: schedulingStatus.optional(),
+  elastic: elasticStatus.optional(),
   goodput: goodput.optional(),
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),

@@ -1,6 +1,6 @@
 import { z } from 'zod';
-import { replacement } from './recovery.ts';
 import { podResources } from './pod-resources.ts';
+import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
 import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
 import { reportedWarnings } from './warnings.ts';
@@ -42,7 +42,7 @@ export const workerConfig = z.strictObject({
   rank: z.int().min(0),
   /** Total number of processes across all workers. */
   worldSize: z.int().min(1),
-  /** The world size that the job's spec asks for. Set while an elastic job runs with fewer workers. */
+  /** The world size that the job's spec asks for. Set for an elastic job, which may run with fewer workers. */
   maxWorldSize: z.int().min(1).optional(),
   processesPerWorker: z.int().min(1).default(1),
   peers: z.union([z.string().min(3), z.array(z.string().min(3)).min(1)]),

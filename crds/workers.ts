@@ -135,6 +135,14 @@ export function hasCheckpointVolume({ spec }: Template): boolean {
 
 const fields = z.object({
   replicas: z.int32().min(1).max(1024).describe('Number of worker pods.'),
+  minReplicas: z
+    .int32()
+    .min(1)
+    .max(1024)
+    .optional()
+    .describe(
+      'Makes the job elastic: if it cannot get all its pods, it runs on as many as it can get, down to this number, and grows again when it can. The global batch stays the same. Defaults to replicas.',
+    ),
   processesPerWorker: z
     .int32()
     .min(1)
@@ -156,9 +164,20 @@ const fields = z.object({
 });
 
 /** `spec.workers` of a TrainingJob. */
-export const workers = withRules(fields, noIdleGpus, gpuForEachProcess, {
-  rule: "self.resourceName == '' || self.resourceName.contains('/')",
-  message: 'must be a fully qualified resource name, such as nvidia.com/gpu',
-  fieldPath: '.resourceName',
-  holds: (w) => w.resourceName === '' || w.resourceName.includes('/'),
-}).describe('The group of worker pods.');
+export const workers = withRules(
+  fields,
+  noIdleGpus,
+  gpuForEachProcess,
+  {
+    rule: '!has(self.minReplicas) || self.minReplicas <= self.replicas',
+    message: 'minReplicas must not exceed replicas',
+    fieldPath: '.minReplicas',
+    holds: (w) => w.minReplicas === undefined || w.minReplicas <= w.replicas,
+  },
+  {
+    rule: "self.resourceName == '' || self.resourceName.contains('/')",
+    message: 'must be a fully qualified resource name, such as nvidia.com/gpu',
+    fieldPath: '.resourceName',
+    holds: (w) => w.resourceName === '' || w.resourceName.includes('/'),
+  },
+).describe('The group of worker pods.');

@@ -30,7 +30,7 @@ import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
 import { lossOf } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
-import { shortageIndex } from './trainingjob/gang/waiting-jobs.ts';
+import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
 import { wakeHolders, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
@@ -207,6 +207,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
       !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);
     if (isLost || isReadinessNew) onChange();
     else wakeHolders(jobs, { add: requeue });
+    for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
   });
   return { apis, gangs, kueue, nodes };
 }

@@ -1,6 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
@@ -59,7 +60,11 @@ if (environment.parentOnStdin) {
   process.stdin.on('error', orphaned).on('close', orphaned).on('end', orphaned).resume();
 }
 
-if (!parsed.ok || !choice.ok) {
+if (process.env[standbyVariable] !== undefined) {
+  log.info('this pod reserves a place for a worker, until the job grows');
+  await sleep(2 ** 31 - 1, undefined, { signal: stopping.signal }).catch(() => {});
+  terminate();
+} else if (!parsed.ok || !choice.ok) {
   const problems = [...(parsed.ok ? [] : parsed.problems), ...(choice.ok ? [] : choice.problems)];
   const message = problems.join('; ');
   const isMissing = parsed.ok && !choice.ok && choice.class === 'engineMissing';

@@ -20,6 +20,16 @@ const failures = new AnnotationQueryBuilder()
   .titleFormat('{{cause}}')
   .textFormat('Rank {{rank}} failed first in attempt {{attempt}}. Run `kubectl describe tj {{job_name}}` for details.');
 
+const resizes = new AnnotationQueryBuilder()
+  .name('Resizes')
+  .datasource(datasource)
+  .enable(true)
+  .iconColor('blue')
+  .expr(`max by (from, to, time) (hayate_job_resize_timestamp_seconds{${selector}}) * 1000`)
+  .useValueForTime(true)
+  .titleFormat('Resized')
+  .textFormat('From {{from}} to {{to}} workers.');
+
 /** Dashboard of a single job, for its owner. */
 export function job(): DashboardBuilder {
   const dashboard = emptyDashboard(
@@ -31,7 +41,8 @@ export function job(): DashboardBuilder {
     .withVariable(
       queryVariable('job', 'Job', 'label_values(hayate_job_phase{namespace="$namespace"}, job_name)', false),
     )
-    .annotation(failures);
+    .annotation(failures)
+    .annotation(resizes);
   const panels = [...progress(), ...speed(), ...efficiency(), ...resources(), ...goodput(), ...storage()];
   return panels.reduce((all, panel) => all.withPanel(panel), dashboard);
 }
@@ -41,8 +52,11 @@ function progress() {
     statPanel({
       title: 'Phase',
       description:
-        'Running: the job is training. Queued: Kueue has not admitted it. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again.',
-      queries: { '{{phase}}': `max by (phase) (hayate_job_phase{${selector}}) == 1` },
+        'Running: the job is training. Queued: Kueue has not admitted it. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again. Blue annotations mark where an elastic job has changed its number of workers.',
+      queries: {
+        '{{phase}}': `max by (phase) (hayate_job_phase{${selector}}) == 1`,
+        '{{workers}} workers': `count_values("workers", max(hayate_job_workers{${selector}}))`,
+      },
       legendOnly: true,
       width: 4,
     }),

@@ -8,7 +8,7 @@ const columns: PrinterColumn[] = [
     name: 'Ready',
     type: 'string',
     jsonPath: '.status.workers.summary',
-    description: 'Ready workers out of desired workers.',
+    description: 'Ready workers out of workers.replicas. An elastic job may run with fewer.',
   },
   { name: 'Step', type: 'integer', jsonPath: '.status.progress.step', description: 'Completed training steps.' },
   { name: 'Steps', type: 'integer', jsonPath: '.status.progress.totalSteps', description: 'Total training steps.' },

@@ -97,6 +97,7 @@ export const validSamples: readonly Sample[] = [
     manifest: spec({ cleanup: { ttlSecondsAfterFinished: null }, workers: { template: { spec: null } } }),
   },
   { what: 'a batch size that the ranks do not divide', manifest: spec({ workers: { replicas: 3 } }) },
+  { what: 'an elastic job', manifest: spec({ workers: { minReplicas: 1 } }) },
   { what: 'one worker', manifest: spec({ workers: { replicas: 1 }, training: { globalBatchSize: 1 } }) },
   {
     what: 'pod fields that are not in the schema',
@@ -173,6 +174,11 @@ export const validSamples: readonly Sample[] = [
 
 /** Invalid manifests, each with exactly one error. */
 export const invalidSamples: readonly Sample[] = [
+  {
+    what: 'a minimum above replicas',
+    manifest: spec({ workers: { minReplicas: 3 } }),
+    field: 'spec.workers.minReplicas',
+  },
   { what: 'no worker', manifest: spec({ workers: { replicas: 0 } }), field: 'spec.workers.replicas' },
   {
     what: 'too many workers',

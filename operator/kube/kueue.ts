@@ -62,7 +62,7 @@ interface TopologyAssignment {
 export interface Workload extends KubeObject {
   spec: {
     queueName: string;
-    podSets: object[];
+    podSets: { count: number; minCount?: number | undefined; [field: string]: unknown }[];
     active?: boolean;
     priority?: number;
     priorityClassRef?: { group: string; kind: string; name: string } | undefined;
@@ -72,9 +72,10 @@ export interface Workload extends KubeObject {
     conditions?: WorkloadCondition[];
     admission?: {
       clusterQueue: string;
-      podSetAssignments: { flavors?: Strings; topologyAssignment?: TopologyAssignment }[];
+      podSetAssignments: { count?: number; flavors?: Strings; topologyAssignment?: TopologyAssignment }[];
     };
     admissionChecks?: { name: string; state: string; message: string; podSetUpdates?: PodSetUpdate[] }[];
+    reclaimablePods?: { name: string; count: number }[];
     unhealthyNodes?: { name: string }[];
     accumulatedPastExecutionTimeSeconds?: number;
   };

@@ -20,6 +20,12 @@ export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }
 
+/** The last attempt could not get all its pods. In a queue, this holds until the job has given back its admission. */
+export function hasGivenUp(status: TrainingJobStatus): boolean {
+  const reason = conditionOf(status, 'Restarting')?.reason;
+  return isBetweenAttempts(status) && (reason === 'PartiallyScheduled' || reason === 'PodsRefused');
+}
+
 /** A desired condition. {@link withConditions} adds the transition time and generation. */
 export interface DesiredCondition {
   type: ConditionType;

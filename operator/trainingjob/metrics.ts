@@ -53,7 +53,7 @@ export const jobMetrics: readonly JobMetric[] = [
   {
     name: 'hayate_job_restarts_total',
     type: 'counter',
-    help: 'Restarts for any cause, excluding yields and resumes after suspension.',
+    help: 'Restarts for any cause, excluding yields, resizes and resumes after suspension.',
     read: ({ status }) => [[(status.restarts?.counted ?? 0) + (status.restarts?.uncounted ?? 0)]],
   },
   {
@@ -73,8 +73,18 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_workers',
-    help: 'Desired number of workers.',
+    help: 'Desired number of workers. For an elastic job, its current size.',
     read: ({ status }) => known(status.workers?.desired),
+  },
+  {
+    name: 'hayate_job_resize_timestamp_seconds',
+    help: 'Time of each of the last ten resizes of an elastic job, by its number of workers before and after.',
+    labels: ['from', 'to', 'time'],
+    read: ({ status }) =>
+      (status.elastic?.resizes ?? []).map(({ from, to, time }) => [
+        Date.parse(time) / 1000,
+        { from: String(from), to: String(to), time },
+      ]),
   },
   {
     name: 'hayate_job_workers_ready',

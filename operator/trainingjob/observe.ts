@@ -10,14 +10,21 @@ import {
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import { isOfStartup, startupPhases, type Network, type ReportedValidation, type WorkerReport } from '@hayate/crds/worker-config.ts';
+import {
+  isOfStartup,
+  type Network,
+  type ReportedValidation,
+  startupPhases,
+  type WorkerReport,
+} from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
 import { Delays, type TimeLeft } from './delays.ts';
-import type { Job } from './desired/labels.ts';
+import { isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
+import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
@@ -53,8 +60,10 @@ export interface Observed {
   status: TrainingJobStatus;
   /** Base for the status patch: the stored status without fields unknown to this release. */
   written: object;
-  /** Pods of all attempts that this job owns (matched by UID). */
+  /** Worker pods of all attempts that this job owns (matched by UID). */
   pods: Pod[];
+  /** Its other pods. See elastic/standby.ts. */
+  standby: Pod[];
   /** Worker pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
@@ -115,11 +124,12 @@ export function observe(
   const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   // Sort by name so that plans are deterministic.
-  const pods = caches.pods
+  const owned = caches.pods
     .indexed(key)
     .filter(isOwned)
     .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
+  const pods = owned.filter((pod) => !isStandby(pod));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
@@ -130,12 +140,16 @@ export function observe(
     identity,
     deleting: deletionTimestamp !== undefined,
     job: checked.ok
-      ? { ...identity, labels, annotations, spec: withJobDefaults(checked.job.spec, written.data?.defaults) }
+      ? atCurrentSize(
+          { ...identity, labels, annotations, spec: withJobDefaults(checked.job.spec, written.data?.defaults) },
+          written.data ?? {},
+        )
       : undefined,
     problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
     status: readStatus(written.data, pods),
     written: written.data ?? (stored.status as object),
     pods,
+    standby: owned.filter(isStandby),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),

@@ -4,8 +4,11 @@ import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './c
 import type { Plan, PlanSettings } from './decision.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
+import { isShrinking, withElasticSize } from './elastic/resize.ts';
+import { withoutStaleStandbyPods, withStandbyPods } from './elastic/standby.ts';
 import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
 import { withOutcomeKept } from './kueue/finalizer.ts';
+import { newlyAdmittedPods } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
   cleanUp,
@@ -15,7 +18,7 @@ import {
   suspend,
   withDeadline,
 } from './phases/between-attempts.ts';
-import { planAttempt } from './phases/in-attempt.ts';
+import { imageOf, planAttempt } from './phases/in-attempt.ts';
 import { withGang } from './placement/membership.ts';
 import { withYielding } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
@@ -30,7 +33,7 @@ import { withGoodput, workerWarningEvents } from './status/status.ts';
  * failure cause, restart count or attempt number.
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
-  return withOutcomeKept(observed, planSpec(observed, settings));
+  return withoutStaleStandbyPods(observed, withOutcomeKept(observed, planSpec(observed, settings)));
 }
 
 function planSpec(observed: Observed, settings: PlanSettings): Plan {
@@ -51,7 +54,8 @@ function planSpec(observed: Observed, settings: PlanSettings): Plan {
       (settings.hasSharedVolume ? undefined : sharedStorageProblem(job)));
   if (problem !== undefined) return rejecting([problem]);
   const current = isStopped ? observed : { ...observed, status: withLostNodesExcused(observed, job) };
-  const plan = planPhase(current, job, settings);
+  const admitted = settings.kueue && newlyAdmittedPods(current, settings.kueue);
+  const plan = withElasticSize(current, job, planPhase(current, job, settings), admitted);
   return settings.kueue ? withKueue(current, job, plan, settings.kueue, settings.workerImage) : plan;
 }
 
@@ -61,14 +65,15 @@ function planPhase(observed: Observed, job: Job, settings: PlanSettings): Plan {
   if (isBetweenAttempts(status) && hasSucceededWhileStopping(observed)) return succeed(observed, job);
   if (job.spec.suspend) return suspend(observed, job);
   if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
-  let plan = planAttempt(observed, job, settings);
+  let plan = withStandbyPods(observed, job, planAttempt(observed, job, settings), imageOf(job, settings));
   for (const gang of settings.gangs ?? []) plan = withGang(observed, job, plan, gang);
   return withDeadline(observed, job, withOverdueEvent(plan, status));
 }
 
 /** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
 export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
-  const outcome = withYielding(observed, rejection === undefined ? plan : afterRejection(observed, plan, rejection));
+  const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
+  const outcome = withYielding(observed, executed, isShrinking({ ...observed, status: executed.status }));
   const events = [...workerWarningEvents(observed.status, outcome.status), ...outcome.events];
   return { ...outcome, events, status: withGoodput(observed, outcome.status) };
 }

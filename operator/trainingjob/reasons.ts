@@ -12,6 +12,8 @@ export const conditionReasons = [
   'Suspended',
   'Resumed',
   'Scaled',
+  'Resized',
+  'FullSize',
   'CredentialsMissing',
   'PodTerminating',
   'AllWorkersSucceeded',

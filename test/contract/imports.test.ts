@@ -17,14 +17,14 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|pod-resources|quantity|recovery|version|warnings)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|elastic|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|pod-resources|quantity|recovery|version|warnings)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|yielding))\.ts$/,
   /^operator\/trainingjob\/(plan|batches|decision|conditions|kubernetes-messages|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
-  /^operator\/trainingjob\/(desired|failure|phases)\//,
+  /^operator\/trainingjob\/(desired|elastic|failure|phases)\//,
   /^worker\/engine\/(engine|attention-choice|gpu-models|tensor|kernel-call|computation|updates|nf4|generated\/nf4|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|weight-names)\.ts$/,

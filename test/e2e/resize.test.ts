@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { globSync, writeFileSync } from 'node:fs';
+import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
+import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { tarOf } from '../../worker/data/testing/shards.ts';
 import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
@@ -23,6 +24,8 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
     const job = { ...patience, ...options, globalBatchSize: 8 };
     for (const [at, worldSize] of [4, 3, 4].entries())
       await complete(rig, { ...job, worldSize, attempt: at + 1, steps: 4 * (at + 1) });
+    const [report] = globSync(path.join(rig.directory, 'checkpoints/models/default/job/*.html'));
+    assert.match(readFileSync(report!, 'utf8'), /from 4 to 3 after step 4, from 3 to 4 after step 8/);
     const loss = rig.reports(4)[0]!.loss!;
     const whole = await complete(rig, { ...job, worldSize: ranks, steps: 12, jobUid: 'uid-2', jobName: 'whole' });
     assert.ok(Math.abs(loss - whole.reports[0]!.loss!) < 1e-5, `loss ${loss} instead of ${whole.reports[0]!.loss}`);
@@ -51,6 +54,13 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
       stepsBeforeEnd.sort((a, b) => a - b),
       range(96).map((at) => 1 + Math.floor(at / 8)),
     );
+  });
+
+  it('has a standby pod that idles until it is deleted @e2e', async () => {
+    const [standby] = rig.start({ worldSize: 1, env: { [standbyVariable]: 'true' } });
+    await standby!.waitForOutput(/reserves a place/);
+    standby!.signal('SIGTERM');
+    assert.equal((await standby!.ended).code, 0);
   });
 
   it('fine-tunes a fully sharded Llama with clipping and accumulation to the same weights @long', async () => {

@@ -47,6 +47,11 @@ export const historySchema = z.object({
   program: z.string(),
   /** Number of ranks. */
   workers: z.int().min(1),
+  /** The latest changes of that number, each after `step`. */
+  resizes: z
+    .array(z.object({ step: z.int(), from: z.int(), to: z.int() }))
+    .max(1000)
+    .optional(),
   globalBatchSize: z.int().min(1),
   /** Of all ranks, including padding. */
   tokensPerStep: z.number().optional(),
@@ -68,6 +73,14 @@ export const historySchema = z.object({
   timeline: timeline.optional(),
 });
 export type History = z.output<typeof historySchema>;
+
+const maxResizes = 100;
+
+/** The resizes of a run that continues `earlier` after `step`, on `ranks` ranks. */
+export function resizesAfter(earlier: History | undefined, step: number, ranks: number): History['resizes'] {
+  if (earlier === undefined || earlier.workers === ranks) return earlier?.resizes;
+  return [...(earlier.resizes ?? []), { step, from: earlier.workers, to: ranks }].slice(-maxResizes);
+}
 
 /** Maximum points per curve. Beyond that, adjacent points are merged and each new point covers twice as many steps. */
 const maxSpans = 256;

@@ -1,8 +1,8 @@
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { takeShards } from '../checkpoint/state-buffer.ts';
 import { communicationBytes, peakBytes } from '../compile/budget/peak.ts';
-import { stateLayout } from '../compile/initial-state.ts';
 import { globalBatchSizeOf } from '../compile/build.ts';
+import { stateLayout } from '../compile/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import { streamCount } from '../data/shards/order.ts';

@@ -79,6 +79,9 @@ versions:
                   - rule: "!(has(self.template.spec) && has(self.template.spec.containers) && size(self.template.spec.containers) > 0 && has(self.template.spec.containers[0].resources) && has(self.template.spec.containers[0].resources.limits)) || !((has(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && (self.resourceName == 'nvidia.com/gpu' || (self.resourceName == '' && string(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0')) && string(self.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.amd__dot__com__slash__gpu) && self.resourceName == 'amd.com/gpu' && string(self.template.spec.containers[0].resources.limits.amd__dot__com__slash__gpu) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__i915) && self.resourceName == 'gpu.intel.com/i915' && string(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__i915) != string(self.processesPerWorker)) || (has(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__xe) && self.resourceName == 'gpu.intel.com/xe' && string(self.template.spec.containers[0].resources.limits.gpu__dot__intel__dot__com__slash__xe) != string(self.processesPerWorker)))"
                     message: "each worker process uses one GPU: set workers.processesPerWorker to the number of GPUs in resources.limits of the worker's container"
                     fieldPath: .processesPerWorker
+                  - rule: "!has(self.minReplicas) || self.minReplicas <= self.replicas"
+                    message: minReplicas must not exceed replicas
+                    fieldPath: .minReplicas
                   - rule: self.resourceName == '' || self.resourceName.contains('/')
                     message: must be a fully qualified resource name, such as nvidia.com/gpu
                     fieldPath: .resourceName
@@ -86,6 +89,12 @@ versions:
                   replicas:
                     type: integer
                     description: Number of worker pods.
+                    minimum: 1
+                    maximum: 1024
+                    format: int32
+                  minReplicas:
+                    type: integer
+                    description: "Makes the job elastic: if it cannot get all its pods, it runs on as many as it can get, down to this number, and grows again when it can. The global batch stays the same. Defaults to replicas."
                     minimum: 1
                     maximum: 1024
                     format: int32
@@ -996,6 +1005,74 @@ versions:
                     minimum: -2147483648
                     maximum: 2147483647
                     format: int32
+              elastic:
+                type: object
+                description: Set once a job with workers.minReplicas has changed its size.
+                required:
+                  - replicas
+                  - resizes
+                properties:
+                  replicas:
+                    type: integer
+                    description: The number of workers that the job runs with now.
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
+                  resizes:
+                    type: array
+                    description: The latest changes of the size, newest first.
+                    maxItems: 10
+                    items:
+                      type: object
+                      required:
+                        - time
+                        - from
+                        - to
+                        - message
+                      properties:
+                        time:
+                          type: string
+                          format: date-time
+                        from:
+                          type: integer
+                          minimum: -2147483648
+                          maximum: 2147483647
+                          format: int32
+                        to:
+                          type: integer
+                          minimum: -2147483648
+                          maximum: 2147483647
+                          format: int32
+                        message:
+                          type: string
+                          maxLength: 1024
+                  excluded:
+                    type: array
+                    description: Sizes at which the job cannot run. They are not tried again until the job is suspended.
+                    maxItems: 10
+                    items:
+                      type: object
+                      required:
+                        - replicas
+                        - andFewer
+                        - message
+                      properties:
+                        replicas:
+                          type: integer
+                          minimum: -2147483648
+                          maximum: 2147483647
+                          format: int32
+                        andFewer:
+                          type: boolean
+                        message:
+                          type: string
+                          maxLength: 1024
+                  nodeCapacity:
+                    type: integer
+                    description: How many workers the nodes had room for when a queued job shrank. The job tries to grow if that rises.
+                    minimum: -2147483648
+                    maximum: 2147483647
+                    format: int32
               goodput:
                 type: object
                 description: Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.
@@ -1366,7 +1443,7 @@ versions:
       - name: Ready
         type: string
         jsonPath: .status.workers.summary
-        description: Ready workers out of desired workers.
+        description: Ready workers out of workers.replicas. An elastic job may run with fewer.
       - name: Step
         type: integer
         jsonPath: .status.progress.step

@@ -1,3 +1,5 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { Resize } from '@hayate/crds/elastic.ts';
 import { type FailureClass, failureMessages, linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
@@ -29,6 +31,8 @@ export interface JobState {
   /** Step of the last printed validation. */
   validatedStep?: number;
   failures: Failure[];
+  /** The latest change of the job's size that has been printed. */
+  lastResize?: Resize;
   /** The operator's message on why the workers cannot start, if they are blocked. */
   blockedBy?: string;
   /** Whether checkpoints and the model outlive rank 0's pod. Unset on a local cluster, where they always do. */
@@ -46,6 +50,7 @@ export type JobEvent =
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
   | { event: 'resumed'; job: string; from: string }
   | { event: 'firstStep'; job: string; secondsByPhase: Readonly<Record<string, number>> }
+  | ({ event: 'resize'; job: string } & Omit<Resize, 'time'>)
   | { event: 'output'; job: string; text: string }
   | { event: 'data'; job: string; messages: readonly string[] }
   | { event: 'initialWeights'; job: string; messages: readonly string[] }
@@ -89,7 +94,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   const attempt = status.attempt ?? before.attempt;
   const state: JobState = {
     ...before,
-    workers: job.spec.workers.replicas,
+    workers: status.elastic?.replicas ?? job.spec.workers.replicas,
     totalSteps: job.spec.training.steps ?? status.progress?.totalSteps ?? before.totalSteps,
     phase: status.phase ?? before.phase,
     attempt,
@@ -103,6 +108,11 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     const { time: _, ...details } = failure;
     events.push({ event: 'failure', job: state.name, ...details });
   }
+  const resizes = status.elastic?.resizes ?? [];
+  const printed = resizes.findIndex((resize) => isDeepStrictEqual(resize, before.lastResize));
+  for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
+    events.push({ event: 'resize', job: state.name, from, to, message });
+  if (resizes[0] !== undefined) state.lastResize = resizes[0];
   // A restart can complete between two observations, in which case only the attempt number changes.
   const restartedUnseen = attempt !== before.attempt && before.attempt > 0 && state.phase === 'Running';
   if (state.phase !== before.phase || restartedUnseen) {
@@ -114,7 +124,8 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     state.blockedBy = blockedBy;
     // Rank 0's own reports show the compilation, if they arrive.
     const isShown = state.report !== undefined && status.conditions?.some(({ reason }) => reason === 'Compiling');
-    if (blockedBy !== before.blockedBy && !isShown) events.push({ event: 'waiting', job: state.name, message: blockedBy });
+    if (blockedBy !== before.blockedBy && !isShown)
+      events.push({ event: 'waiting', job: state.name, message: blockedBy });
   }
   const kept = status.conditions?.find(({ type }) => type === 'CheckpointsPersistent');
   if (kept !== undefined) {

@@ -149,6 +149,8 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
       return phaseLines(event, state);
     case 'failure':
       return isRepeated(event, state) ? [] : failureLines(event);
+    case 'resize':
+      return [`${event.job}: resizing from ${event.from} to ${count(event.to, 'worker')}: ${event.message}`];
     case 'output':
       return [event.text];
     case 'data':

@@ -76,7 +76,8 @@ const numbersOf = (decimals: Readonly<Record<string, string>>) =>
 
 /** Reads the final reports of a job, sorted by rank. Skips ranks whose logs are no longer available. */
 export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReport[]> {
-  const { replicas, processesPerWorker } = job.spec.workers;
+  const { processesPerWorker } = job.spec.workers;
+  const replicas = job.status?.elastic?.replicas ?? job.spec.workers.replicas;
   const found: FinalReport[] = [];
   for (let first = 0; first < replicas; first += maxConcurrentRequests) {
     const workers = Array.from({ length: Math.min(maxConcurrentRequests, replicas - first) }, (_, i) => first + i);

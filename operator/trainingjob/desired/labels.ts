@@ -2,6 +2,7 @@ import type { OwnerReference } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
+import type { Pod } from '../../kube/core.ts';
 
 /** A validated job: its identity and its spec with defaults applied. */
 export interface Job {
@@ -13,12 +14,17 @@ export interface Job {
   labels?: Record<string, string>;
   annotations?: Record<string, string>;
   spec: TrainingJobSpec;
+  /** The full size of an elastic job, whose `spec.workers.replicas` is its current size. See `atCurrentSize`. */
+  maxReplicas?: number;
 }
 
 export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate' } as const;
 
 /** Labels of all objects created for a job. */
-export function labelsOf(job: Pick<Job, 'name'>, component: 'worker' | 'rendezvous'): Record<string, string> {
+export function labelsOf(
+  job: Pick<Job, 'name'>,
+  component: 'worker' | 'standby' | 'rendezvous',
+): Record<string, string> {
   return {
     'app.kubernetes.io/name': 'hayate',
     'app.kubernetes.io/instance': job.name,
@@ -26,6 +32,11 @@ export function labelsOf(job: Pick<Job, 'name'>, component: 'worker' | 'rendezvo
     [managedBy.label]: managedBy.value,
     [labels.job]: job.name,
   };
+}
+
+/** Whether a pod only reserves a place for a worker. See elastic/standby.ts. */
+export function isStandby({ metadata }: Pod): boolean {
+  return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
 }
 
 /** Label selector of a job's pods, as text. */

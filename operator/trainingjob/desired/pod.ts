@@ -1,6 +1,6 @@
 import { acceleratorOf, deviceOf } from '@hayate/crds/accelerator.ts';
-import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { type ProgramSpec, programMount } from '@hayate/crds/program.ts';
 import type { Replacement } from '@hayate/crds/recovery.ts';
 import {
@@ -21,6 +21,9 @@ import { withPodDefaults } from './pod-defaults.ts';
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
   return `${job.name}-w${index}-a${attempt}`;
 }
+
+/** An elastic job stops its workers to grow, and must not lose the checkpoint of a large model in doing so. */
+const elasticGraceSeconds = 600;
 
 type ForRank0 = Pick<WorkerConfig, 'reached'>;
 
@@ -54,6 +57,7 @@ export function desiredPod(
       // Workers never call the API server.
       automountServiceAccountToken: false,
       enableServiceLinks: false,
+      ...(job.maxReplicas !== undefined && { terminationGracePeriodSeconds: elasticGraceSeconds }),
       ...(spec as Partial<Pod['spec']> | undefined),
       restartPolicy: 'Never',
       hostname: `${job.name}-w${index}`,
@@ -118,11 +122,12 @@ const probeSeconds = 2;
 function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, replacement?: Replacement): string {
   const { workers, training, communication, memory, checkpoint, limits } = job.spec;
   const { processesPerWorker } = workers;
-  const grace = workers.template?.spec?.['terminationGracePeriodSeconds'];
+  const grace = workers.template?.spec?.['terminationGracePeriodSeconds'] ?? (job.maxReplicas && elasticGraceSeconds);
   return encodeWorkerConfig({
     job: { uid: job.uid, namespace: job.namespace, name: job.name, attempt },
     rank: index * processesPerWorker,
     worldSize: worldSizeOf(workers),
+    maxWorldSize: job.maxReplicas && job.maxReplicas * processesPerWorker,
     processesPerWorker,
     peers: `${job.name}-w{worker}.${job.name}.${job.namespace}.svc:${communication.port}`,
     device: deviceOf(workers),

@@ -3,7 +3,10 @@ import type { Resource } from '../../kube/object.ts';
 import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
 import type { GangScheduler } from './scheduler.ts';
 
-const nativeSpec = ({ spec }: Job) => ({ schedulingPolicy: { gang: { minCount: spec.workers.replicas } } });
+/** The scheduler places as many workers of an elastic job as fit, if that is at least its minimum. */
+const minCountOf = ({ spec: { workers } }: Job) => workers.minReplicas ?? workers.replicas;
+
+const nativeSpec = (job: Job) => ({ schedulingPolicy: { gang: { minCount: minCountOf(job) } } });
 
 /** Gang scheduling in kube-scheduler (KEP-4671). */
 export const native: GangScheduler = {
@@ -16,9 +19,10 @@ export const native: GangScheduler = {
 
 const volcanoGroupAnnotation = 'scheduling.k8s.io/group-name';
 
-function volcanoSpec({ spec: { workers } }: Job) {
+function volcanoSpec(job: Job) {
+  const { workers } = job.spec;
   const queue = workers.template.metadata?.annotations?.['scheduling.volcano.sh/queue-name'] ?? 'default';
-  return { minMember: workers.replicas, queue, priorityClassName: workers.template.spec?.['priorityClassName'] };
+  return { minMember: minCountOf(job), queue, priorityClassName: workers.template.spec?.['priorityClassName'] };
 }
 
 /** Source: volcano.sh/apis v1.14, pkg/apis/scheduling/v1beta1. */

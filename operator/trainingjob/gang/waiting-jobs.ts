@@ -27,6 +27,11 @@ export function isBackingOff(job: JobWithStatus): boolean {
   return statusOf(job)?.restarts?.nextTime !== undefined;
 }
 
+/** A queued job below its full size, which watches the nodes. */
+export function waitsToGrow(job: JobWithStatus): boolean {
+  return statusOf(job)?.elastic?.nodeCapacity !== undefined;
+}
+
 export function hasPods(job: JobWithStatus): boolean {
   return (statusOf(job)?.replicas ?? 0) > 0;
 }

@@ -15,6 +15,7 @@ import {
 import {
   accepted,
   conditionOf,
+  hasGivenUp,
   isBetweenAttempts,
   isFinished,
   isTrue,
@@ -30,7 +31,8 @@ import { isActive } from '../placement/membership.ts';
 import { isAwaited, removePods, type WithFailurePolicy } from '../removal.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
-import { afterFailedReplacement, hasGivenUp, onUsableNodes } from './nodes.ts';
+import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
+import { reclaimSurplus } from './partial-admission.ts';
 import { flavorsOf, ungate, withAdmission } from './pods.ts';
 import {
   avoidedNodesOf,
@@ -257,7 +259,8 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
   );
   const readiness = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
   // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
-  const write = updatePolicy(queueing) ?? patchStatus(workload, readiness ?? update);
+  const write =
+    updatePolicy(queueing) ?? patchStatus(workload, readiness ?? update ?? reclaimSurplus(observed, job, workload));
   const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
   return adding(admitted, [...ungate(observed.pods, workload), ...write]);
 }
@@ -285,7 +288,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   const { overdue, ...removal } = removePods(observed, job, pods);
   // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
   const { startTime: _, ...kept } = status;
-  const isReturned = hasGivenUp(observed);
+  const isReturned = hasGivenUp(status);
   const waiting = {
     ...kept,
     ...(status.attempt && { restarts: { counted: 0, nextTime: timestamp(nowMs), ...status.restarts } }),

@@ -1,6 +1,6 @@
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { assignedHostnames, trueCondition, type Workload } from '../../kube/kueue.ts';
-import { conditionOf, isBetweenAttempts } from '../conditions.ts';
+import { conditionOf, hasGivenUp, isBetweenAttempts } from '../conditions.ts';
 import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
@@ -10,6 +10,7 @@ import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
 import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt, releaseNodes } from '../status/end-attempt.ts';
+import { hasOutgrown } from './partial-admission.ts';
 import { cannotStart, evict, pendingRequest, replaceNode } from './workload-status.ts';
 
 /*
@@ -31,8 +32,12 @@ interface Step {
 
 /** Adjusts `plan`, which assumes that the job can run wherever Kueue has admitted it. */
 export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
-  if (hasGivenUp(observed))
+  if (hasGivenUp(observed.status))
     return { plan: withoutNextAttempt(observed, plan), update: returnAdmission(observed, workload) };
+  if (hasOutgrown(observed, job, workload)) {
+    const update = evict(workload, 'Resized', 'the job asks for more pods', observed.nowMs);
+    return { plan: withoutNextAttempt(observed, plan), update };
+  }
   const assigned = assignedHostnames(workload);
   if (assigned === undefined) return { plan: giveUpIfUnschedulable(observed, job, plan) };
   const { status, pods, nowMs } = observed;
@@ -125,7 +130,9 @@ const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? 
 /** Blames the node that cannot take the pod that Kueue has pinned to it, so that the next attempt gets another. */
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  if (pod === undefined || isBetweenAttempts(plan.status)) return plan;
+  // Replacing one node costs less than giving back the admission, so it also comes first when the time is up.
+  const isOverdue = hasGivenUp(plan.status);
+  if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, job.spec.limits.startupSeconds * 500);
   // Kueue frees the nodes of a deleted job at once, but its pods may use their grace period for a checkpoint.
@@ -133,7 +140,7 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return waking(plan, waitMs);
   const leftMs = observed.timeLeft(`schedule ${pod.metadata.name}`, waitMs);
-  if (leftMs > 0) return waking(plan, leftMs);
+  if (leftMs > 0 && !isOverdue) return waking(plan, leftMs);
   const cause = schedulingFailureOf(pod)?.message;
   const message = `the node that Kueue assigned cannot take the pod, so the job asks for another: ${cause}`;
   const termination = podTermination(pod, 'unschedulable', 'Unschedulable', message, observed.nowMs);
@@ -148,12 +155,6 @@ function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const leftMs = observed.timeLeft('schedule', job.spec.limits.startupSeconds * 1000);
   if (leftMs > 0) return waking(plan, leftMs);
   return releaseNodes(observed, job, conditionOf(plan.status, 'Running')?.message ?? '');
-}
-
-/** The last attempt could not get all its pods, and the job still has the admission in which it tried. */
-export function hasGivenUp({ status }: Observed): boolean {
-  const reason = conditionOf(status, 'Restarting')?.reason;
-  return isBetweenAttempts(status) && (reason === 'PartiallyScheduled' || reason === 'PodsRefused');
 }
 
 /**

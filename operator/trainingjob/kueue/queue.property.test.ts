@@ -7,13 +7,14 @@ import { type Arrival, BusyQueue, type QueueSettings } from '../testing/busy-que
 
 const arrival: fc.Arbitrary<Arrival> = fc.record({
   replicas: fc.integer({ min: 1, max: 2 }),
+  isElastic: fc.boolean(),
   gpusPerWorker: fc.integer({ min: 1, max: 2 }),
   isUrgent: fc.constantFrom(false, false, false, true),
   behavior: fc.constantFrom('normal', 'normal', 'normal', 'normal', 'slowStart', 'fillsDisk'),
   trainingTicks: fc.constantFrom(2, 6, 30, 30),
 });
 
-const faults = ['crash', 'deviceFault', 'brokenNode', 'lostGpu', 'deletedNode', 'repair'] as const;
+const faults = ['crash', 'deviceFault', 'brokenNode', 'lostGpu', 'deletedNode', 'returningNode', 'repair'] as const;
 const edits = ['typo', 'relabel', 'suspend', 'resume', 'resize'] as const;
 const event = fc.record({
   kind: fc.constantFrom('arrival', 'arrival', 'kueueOutage', 'deviceFault', ...faults, ...edits),
@@ -52,6 +53,7 @@ function inject(queue: BusyQueue, settings: QueueSettings, { kind, target, arriv
     job.edit(kind === 'suspend' ? { suspend: true } : { workers: resized });
   } else if (owner && pod && node && kind !== 'kueueOutage') {
     if (kind === 'deletedNode') return void queue.nodes.remove(node);
+    if (kind === 'returningNode') return queue.restartNode(node.metadata.name);
     if (kind === 'brokenNode') return void queue.faulty.add(node.metadata.name);
     if (kind === 'lostGpu') queue.putNode(node.metadata.name, 1);
     owner.terminate(pod.metadata.name, kind === 'deviceFault' ? 18 : 134);
@@ -86,6 +88,8 @@ function checkInvariants(queue: BusyQueue, settings: QueueSettings, isSettled: b
     if (job.livePods.length === 0 && (isFinished(status) || job.spec.suspend)) assert.equal(job.bookedGpus, 0);
     if (settings.hasTopology && job.has('Admitted') && !job.workload!.status?.unhealthyNodes?.length)
       for (const { spec } of holders) assert.ok(job.slots.includes(spec.nodeSelector![hostnameLabel]!), 'a stray pod');
+    if (status.phase === 'Running' && !job.has('Evicted'))
+      assert.equal(job.bookedPods, status.workers?.desired, 'unused quota');
     // Rule 3: a job whose workers have all succeeded is finished.
     if (job.completedIn !== undefined) assert.deepEqual([status.phase, status.attempt], ['Succeeded', job.completedIn]);
     // Rule 4: disruptions do not count, and the status is true to kstatus.

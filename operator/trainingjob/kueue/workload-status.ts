@@ -72,6 +72,7 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
   const seconds = pastSeconds + Math.max(0, Math.floor((nowMs - admittedMs) / 1000));
   return {
     admission: null,
+    reclaimablePods: null,
     admissionChecks,
     unhealthyNodes: null,
     // Kueue sets DeactivationTarget again while the pods terminate, and would then undo a reactivation.

@@ -35,9 +35,19 @@ export function avoidedNodesOf({ metadata }: Workload): string[] {
   return metadata.annotations?.[avoidedAnnotation]?.match(/[^,]+/g) ?? [];
 }
 
-function hashOf({ spec: { workers } }: Job): string {
-  const { replicas, processesPerWorker, resourceName, template } = workers;
-  const text = JSON.stringify([replicas, processesPerWorker, resourceName, template]);
+/** A Workload always asks for the job's full size. With `minCount`, Kueue may admit fewer pods. */
+function countsOf({ spec: { workers }, maxReplicas: count = workers.replicas }: Job): {
+  count: number;
+  minCount?: number;
+} {
+  const { minReplicas: minCount = count } = workers;
+  return minCount < count ? { count, minCount } : { count };
+}
+
+function hashOf(job: Job): string {
+  const { processesPerWorker, resourceName, template } = job.spec.workers;
+  const { count, minCount } = countsOf(job);
+  const text = JSON.stringify([count, processesPerWorker, resourceName, template, ...(minCount ? [minCount] : [])]);
   return createHash('sha256').update(text).digest('hex').slice(0, 16);
 }
 
@@ -92,7 +102,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
       },
       ownerReferences: [ownerOf(job)],
     },
-    spec: { queueName, podSets: [{ name: podSetName, count: job.spec.workers.replicas, template, topologyRequest }] },
+    spec: { queueName, podSets: [{ name: podSetName, ...countsOf(job), template, topologyRequest }] },
   };
 }
 

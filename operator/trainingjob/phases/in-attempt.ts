@@ -163,7 +163,7 @@ function podOf(
   return hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
 }
 
-function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
+export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
   return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 

@@ -31,7 +31,11 @@ function demandOf(stored: StoredJob): Demand | undefined {
   const { data } = trainingJobSpec.safeParse(stored.spec);
   const job = data && { name: '', namespace: '', uid: '', generation: 0, spec: withJobDefaults(data, status.defaults) };
   const message = conditionOf(status, 'Running')?.message ?? '';
-  const demand = job && { replicas: job.spec.workers.replicas, pod: desiredPod(job, 0, 0, '').spec, message };
+  const demand = job && {
+    replicas: job.spec.workers.minReplicas ?? job.spec.workers.replicas,
+    pod: desiredPod(job, 0, 0, '').spec,
+    message,
+  };
   demands.set(stored, demand);
   return demand;
 }
@@ -75,7 +79,7 @@ function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): bo
 }
 
 /** How many such pods fit on the node if it is empty. */
-function capacityFor(pod: PodSpec, { metadata, spec, status }: Node): number {
+export function capacityFor(pod: PodSpec, { metadata, spec, status }: Node): number {
   const valueOf = (key: string) => (key === 'metadata.name' ? metadata.name : metadata.labels?.[key]);
   if (spec?.unschedulable || !selects(pod, (requirement) => holds(requirement, valueOf(requirement.key)))) return 0;
   const repels = (spec?.taints ?? []).some(

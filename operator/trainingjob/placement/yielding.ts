@@ -17,14 +17,16 @@ const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_0
  * Breaks deadlocks between partially placed jobs: records what a job waits for, and ends its attempt if it holds what
  * another job waits for. The oldest job yields too, but last, because it may never fit.
  * See docs/design/operator-and-recovery.md.
+ * @param needsItsPods the job is about to shrink, and then trains on the pods that it has
  */
-export function withYielding(observed: Observed, planned: Plan): Plan {
+export function withYielding(observed: Observed, planned: Plan, needsItsPods = false): Plan {
   const { job, pods, stored } = observed;
   if (observed.deleting) return planned;
   const active = pods.filter(isActive);
   const plan = { ...planned, status: withShortage(planned.status, active) };
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
+  if (needsItsPods) return plan;
   // A replacement may only be waiting for the resources of its predecessor.
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;

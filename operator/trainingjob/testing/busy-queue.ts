@@ -21,6 +21,7 @@ export interface QueueSettings {
 
 export interface Arrival {
   replicas: number;
+  isElastic?: boolean;
   gpusPerWorker: number;
   isUrgent: boolean;
   /** A slow start outlasts Kueue's timeout. */
@@ -47,9 +48,11 @@ class QueuedJob extends SimulatedCluster {
   provisioned: number | undefined;
 
   constructor(arrival: Arrival) {
-    const workers = { replicas: arrival.replicas, processesPerWorker: arrival.gpusPerWorker, resourceName: gpu };
+    const sizes = { replicas: arrival.replicas, ...(arrival.isElastic && { minReplicas: 1 }) };
+    const workers = { ...sizes, processesPerWorker: arrival.gpusPerWorker, resourceName: gpu };
     const failurePolicy = { maxRestarts: 4, backoff: { maxSeconds: 20 } };
-    super(specOf({ workers, failurePolicy, limits: { startupSeconds: 60 }, cleanup: { pods: 'None' } }));
+    const checkpoint = { volumeClaimName: 'checkpoints' };
+    super(specOf({ workers, checkpoint, failurePolicy, limits: { startupSeconds: 60 }, cleanup: { pods: 'None' } }));
     this.arrival = arrival;
     this.label('gpus');
   }
@@ -69,16 +72,22 @@ class QueuedJob extends SimulatedCluster {
   }
 
   get podSet() {
-    return this.workload!.spec.podSets[0] as { count: number; template: Pod };
+    return this.workload!.spec.podSets[0] as { count: number; minCount?: number; template: Pod };
   }
 
   /** As under a LimitRange whose default request is 0. */
-  get requestedGpus(): number {
-    return this.podSet.count * Number(this.podSet.template.spec.containers[0]?.resources?.requests?.[gpu] ?? 0);
+  get gpusPerPod(): number {
+    return Number(this.podSet.template.spec.containers[0]?.resources?.requests?.[gpu] ?? 0);
+  }
+
+  get bookedPods(): number {
+    if (!this.workload || !hasQuota(this.workload) || this.has('Finished')) return 0;
+    const { admission, reclaimablePods } = this.workload.status!;
+    return Math.min(admission!.podSetAssignments[0]!.count!, this.podSet.count - (reclaimablePods?.[0]?.count ?? 0));
   }
 
   get bookedGpus(): number {
-    return this.workload && hasQuota(this.workload) && !this.has('Finished') ? this.requestedGpus : 0;
+    return this.bookedPods && this.bookedPods * this.gpusPerPod;
   }
 
   get livePods(): Pod[] {
@@ -123,6 +132,14 @@ export class BusyQueue {
   putNode(name: string, gpus = gpusPerNode): void {
     const metadata = { name, labels: { [hostnameLabel]: name }, resourceVersion: String(gpus) };
     this.nodes.put({ metadata, status: { allocatable: { [gpu]: String(gpus), pods: '9' } } });
+  }
+
+  /** Reboots a node at once. Its kubelet then misses the containers of its pods. */
+  restartNode(name: string): void {
+    for (const job of this.jobs) {
+      const lost = job.livePods.filter(({ spec, status }) => spec.nodeName === name && status?.phase === 'Running');
+      for (const { metadata } of lost) job.terminate(metadata.name, 255, { reason: 'Unknown' });
+    }
   }
 
   submit(arrival: Arrival): void {
@@ -171,16 +188,23 @@ export class BusyQueue {
     return slots.length < count ? undefined : slots.slice(0, count);
   }
 
-  #fits = (job: QueuedJob, tenants = this.jobs) =>
-    tenants.reduce((sum, each) => sum + each.bookedGpus, job.requestedGpus) <= this.#settings.quota &&
-    (!this.#settings.hasTopology || this.#place(job, job.podSet.count, tenants) !== undefined);
+  /** The most pods of the job that Kueue can admit, if that is at least its `minCount`. */
+  #admissible(job: QueuedJob, tenants = this.jobs): number | undefined {
+    const { count, minCount = count } = job.podSet;
+    const freeGpus = tenants.reduce((free, each) => free - each.bookedGpus, this.#settings.quota);
+    const hasNodes = (pods: number) => !this.#settings.hasTopology || this.#place(job, pods, tenants) !== undefined;
+    const counts = Array.from({ length: count - minCount + 1 }, (_, fewer) => count - fewer);
+    return counts.find((pods) => pods * job.gpusPerPod <= freeGpus && hasNodes(pods));
+  }
 
-  #assign(job: QueuedJob, slots: string[]): object {
+  #fits = (job: QueuedJob, tenants = this.jobs) => this.#admissible(job, tenants) !== undefined;
+
+  #assign(job: QueuedJob, slots: string[], count = slots.length): object {
     job.slots = slots;
     const individual = { prefix: 'node-', roots: [...new Set(slots)].map((node) => node.slice('node-'.length)) };
     const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ individual }] }] };
     const assignment = this.#settings.hasTopology ? { topologyAssignment } : {};
-    return { admission: { clusterQueue: 'gpus', podSetAssignments: [assignment] } };
+    return { admission: { clusterQueue: 'gpus', podSetAssignments: [{ count, ...assignment }] } };
   }
 
   #evict(job: QueuedJob, reason: string): void {
@@ -215,8 +239,10 @@ export class BusyQueue {
     this.onAdmission(job, this.#fits);
     // The operator may not have seen the user's last change yet.
     job.isEntitled = !job.spec.suspend && job.spec.workers.replicas === job.podSet.count;
-    const slots = this.#settings.hasTopology ? this.#place(job, job.podSet.count)! : [];
-    job.set('QuotaReserved', true, 'QuotaReserved', this.#assign(job, slots));
+    assert.equal(job.workload!.status?.reclaimablePods, undefined, 'a reclaimed pod outlasts its admission');
+    const count = this.#admissible(job)!;
+    const slots = this.#settings.hasTopology ? this.#place(job, count)! : [];
+    job.set('QuotaReserved', true, 'QuotaReserved', this.#assign(job, slots, count));
     const eviction = workloadCondition(job.workload!, 'Evicted');
     if (eviction) job.set('Evicted', false, 'QuotaReserved', {}, `Previously: ${eviction.message}`);
     assert.notEqual(job.workload!.status?.admissionChecks?.[0]?.state, 'Ready', 'the admission check was skipped');

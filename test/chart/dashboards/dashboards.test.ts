@@ -164,11 +164,11 @@ describe('dashboards and alerts over a real run @e2e', function () {
 
     if (annotations.list === undefined) continue;
     it(`annotate failures in ${name}`, async () => {
-      for (const { expr } of annotations.list ?? []) {
+      for (const { name: kind, expr } of annotations.list ?? []) {
         const { series } = await evaluate(dashboard, expr.replaceAll('$job', 'unlucky'), false);
         assert.deepEqual(
           series.map(({ metric }) => [metric['attempt'], metric['cause'], metric['rank']]),
-          [1, 2, 3].map((attempt) => [String(attempt), 'killed', '1']),
+          kind === 'Resizes' ? [] : [1, 2, 3].map((attempt) => [String(attempt), 'killed', '1']),
         );
       }
     });

@@ -31,7 +31,7 @@ export interface Dashboard {
   uid: string;
   panels: Panel[];
   templating: { list: { name: string; query: string; includeAll: boolean }[] };
-  annotations: { list?: { expr: string }[] };
+  annotations: { list?: { name: string; expr: string }[] };
 }
 
 /** The chart's dashboards, keyed by file name. */

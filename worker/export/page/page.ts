@@ -88,7 +88,7 @@ function headline({ validations, spans }: History, isOfDigits: boolean): string 
   return steps === 1 ? 'Trained for one step' : `Trained for ${formatInteger(steps)} steps`;
 }
 
-function summary({ spans, workers, globalBatchSize }: History, { layers, tensors }: TrainedModel) {
+function summary({ spans, workers, resizes = [], globalBatchSize }: History, { layers, tensors }: TrainedModel) {
   const names = new Set(layers.weights.map(({ name }) => name));
   for (const { name, isReference } of layers.pretrained?.weights ?? []) if (isReference) names.delete(name);
   const parameters = [...names].reduce((sum, name) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
@@ -97,7 +97,9 @@ function summary({ spans, workers, globalBatchSize }: History, { layers, tensors
   if (steps === 0) return network;
   const work = `${formatInteger(steps)} ${steps === 1 ? 'step' : 'steps'} of ${formatInteger(globalBatchSize)} samples`;
   const time = formatSeconds(sumOver(spans, ({ seconds }) => seconds));
-  return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}. ${network}`;
+  const changes = resizes.map(({ step, from, to }) => `from ${from} to ${to} after step ${formatInteger(step)}`);
+  const resized = changes.length === 0 ? '' : ` Their number changed ${changes.join(', ')}.`;
+  return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}.${resized} ${network}`;
 }
 
 /** Reports the best model and the reason for early stopping. */

@@ -55,6 +55,7 @@ export interface Run {
   /** Curves since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
+  resizes?: History['resizes'];
   /** Inherited from an earlier attempt until this one records a step. */
   timeline?: Timeline;
   /** Reason for early stopping, if any. */
@@ -215,6 +216,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     job: job.name,
     program: program.builtin ?? program.module ?? '',
     workers: run.worldSize,
+    ...(run.resizes && { resizes: run.resizes }),
     globalBatchSize: run.globalBatchSize,
     ...tokensPerStepOf(run),
     time: now.toISOString(),

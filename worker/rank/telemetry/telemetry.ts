@@ -7,14 +7,20 @@ import {
   describeTransfer,
   type FinalReport,
   isOfStartup,
-  onlyEvaluates,
   type Network,
+  onlyEvaluates,
   type StartupPhase,
   type Straggler,
   type Transfer,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
-import { type Completion, type History, type ValidationResult, withValidation } from '../../checkpoint/history.ts';
+import {
+  type Completion,
+  type History,
+  resizesAfter,
+  type ValidationResult,
+  withValidation,
+} from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
@@ -238,6 +244,7 @@ export class Telemetry {
       spans,
       validations,
       resumedFrom,
+      resizes: resizesAfter(history, step, this.#run.worldSize),
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
       ...(timeline && { timeline }),
       ...(predictions && { predictions }),

@@ -1,0 +1,184 @@
+import assert from 'node:assert/strict';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
+import * as fc from 'fast-check';
+import { hasEnded, type Node } from '../../kube/core.ts';
+import { ApiError } from '../../kube/errors.ts';
+import { Store } from '../../kube/store.ts';
+import { conditionOf } from '../conditions.ts';
+import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { SimulatedKueue } from '../testing/simulated-kueue.ts';
+
+const gpu = 'nvidia.com/gpu';
+const tickSeconds = 20;
+
+/** A job of 2 to 4 workers on nodes of one GPU, with a scheduler and kubelets. */
+class Pool extends SimulatedCluster {
+  readonly #nodes = new Store<Node>();
+  trainedSeconds = 0;
+  /** Called for a worker that is about to start. It may fail it instead. */
+  onStart = (name: string) => this.run(name);
+
+  constructor(nodes: number, spec: object = {}) {
+    const workers = { replicas: 4, minReplicas: 2, resourceName: gpu };
+    super(specOf({ workers, checkpoint: { volumeClaimName: 'saved' }, failurePolicy: { maxRestarts: 0 }, ...spec }));
+    this.nodes = { availability: 'served', store: this.#nodes };
+    for (let index = 0; index < nodes; index++) this.setNode(index, true);
+  }
+
+  setNode(index: number, exists: boolean): void {
+    const metadata = { name: `n${index}`, labels: { pool: 'spot' } };
+    if (exists) this.#nodes.put({ metadata, status: { allocatable: { [gpu]: '1' } } });
+    else this.#nodes.remove({ metadata });
+  }
+
+  advance(seconds: number): void {
+    for (let second = 0; second < seconds; second += tickSeconds, this.nowMs += 1000 * tickSeconds) {
+      if (this.kueue?.workload) this.kueue.admit();
+      for (let round = 0; round < 4; round++) this.reconcileOnce();
+      for (const { metadata } of this.pods.list()) if (metadata.deletionTimestamp) this.remove(metadata.name);
+      for (const name of this.podNames) if (this.pod(name).spec.nodeName === undefined) this.#place(name);
+      if (this.status.phase === 'Running') this.trainedSeconds += tickSeconds;
+    }
+  }
+
+  #place(name: string): void {
+    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) ? [] : pod.spec.nodeName));
+    const node = this.#nodes.list().find(({ metadata }) => !used.includes(metadata.name));
+    if (node === undefined) return this.schedule(name, { reason: 'Unschedulable', message: `Insufficient ${gpu}` });
+    this.pod(name).spec.nodeName = node.metadata.name;
+    this.schedule(name);
+    this.onStart(name);
+  }
+
+  get sizes(): number[] {
+    return (this.status.elastic?.resizes ?? []).map(({ to }) => to).toReversed();
+  }
+}
+
+describe('an elastic job', () => {
+  it('continues on the nodes that are left, and grows back without a restart', () => {
+    const pool = new Pool(4);
+    pool.advance(60);
+    pool.setNode(1, false);
+    pool.advance(200);
+    assert.deepEqual(pool.podNames, ['vgg-s3-a3', 'vgg-w0-a3', 'vgg-w1-a3', 'vgg-w2-a3']);
+    assert.deepEqual([pool.status.workers?.summary, pool.condition('ReducedSize')], ['3/4', 'True Resized']);
+    const { restarts } = pool.status;
+    pool.setNode(4, true);
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase, pool.status.restarts], [[3, 4], 'Running', restarts]);
+    assert.deepEqual([pool.podNames.length, pool.condition('ReducedSize')], [4, 'False FullSize']);
+    assert.equal(pool.events.filter((reason) => reason === 'Resized').length, 2);
+  });
+
+  it('starts on as many nodes as it can get, but not below its minimum', () => {
+    const pool = new Pool(1);
+    pool.advance(400);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[], 'Starting']);
+    pool.setNode(1, true);
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[2], 'Running']);
+  });
+
+  it('shrinks instead of releasing its nodes, if the operator has missed the shortage', () => {
+    const pool = new Pool(3);
+    pool.advance(20);
+    pool.nowMs += 900_000;
+    pool.advance(20);
+    assert.deepEqual([pool.sizes, pool.status.restarts?.uncounted], [[3], undefined]);
+  });
+
+  it('starts within a ResourceQuota, and grows when that is raised', () => {
+    const pool = new Pool(4);
+    let quota = 3;
+    pool.admitPod = () => (pool.podNames.length < quota ? undefined : new ApiError(403, 'Forbidden', 'exceeded quota'));
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
+    quota = 4;
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3, 4], 'Running']);
+  });
+
+  it('keeps training beside a node that flaps at any rate', () => {
+    for (const periodSeconds of [40, 200]) {
+      const pool = new Pool(4);
+      for (let period = 0; period < 3600 / periodSeconds; period++) {
+        pool.setNode(3, period % 2 === 0);
+        pool.advance(periodSeconds);
+      }
+      assert.ok(pool.trainedSeconds > 2400, `${pool.trainedSeconds} s at ${periodSeconds}`);
+    }
+  });
+
+  for (const [reason, exitCode, sizes] of [
+    ['MemoryBudget', exitCodes.configuration, [3, 4]],
+    ['OutOfMemory', exitCodes.outOfMemory, [3, 4]],
+    ['UnevenBatch', exitCodes.configuration, [3, 2]],
+  ] as const) {
+    it(`does not try a size twice after ${reason}, and says so`, () => {
+      const pool = new Pool(3);
+      const message = JSON.stringify({ class: 'any', reason, rank: 0, message: 'it does not work' });
+      pool.onStart = (name) =>
+        pool.status.workers?.desired === 3 ? pool.terminate(name, exitCode, { message }) : pool.run(name);
+      pool.advance(600);
+      assert.deepEqual([pool.sizes, pool.status.restarts?.counted], [sizes, 0]);
+      assert.match(
+        conditionOf(pool.status, 'ReducedSize')!.message,
+        /3 (or fewer )?workers, and will not try that again/,
+      );
+    });
+  }
+
+  it('does not grow if that would lose its checkpoints', () => {
+    const pool = new Pool(3, { checkpoint: {} });
+    pool.advance(200);
+    pool.setNode(3, true);
+    pool.advance(400);
+    assert.deepEqual([pool.sizes, pool.podNames.length], [[3], 3]);
+    assert.match(conditionOf(pool.status, 'ReducedSize')!.message, /does not grow/);
+  });
+
+  it('has no pods while it is suspended, and then tries its full size', () => {
+    const pool = new Pool(3);
+    pool.advance(200);
+    pool.edit({ suspend: true });
+    pool.advance(60);
+    assert.deepEqual([pool.podNames, pool.sizes], [[], [3, 4]]);
+  });
+
+  it('frees the quota that it does not use in a queue, and is admitted again when a node is added', () => {
+    const pool = new Pool(3, { scheduling: { queueName: 'gpus' } });
+    const kueue = (pool.kueue = new SimulatedKueue());
+    pool.advance(240);
+    assert.partialDeepStrictEqual(kueue.workload.spec.podSets, [{ count: 4, minCount: 2 }]);
+    assert.deepEqual([pool.podNames.length, kueue.workload.status?.reclaimablePods?.[0]?.count], [3, 1]);
+    pool.setNode(3, true);
+    pool.advance(240);
+    assert.deepEqual(
+      [pool.sizes, pool.status.phase, kueue.workload.status?.reclaimablePods],
+      [[3, 4], 'Running', undefined],
+    );
+  });
+
+  it('ends at the largest size that its nodes allow, whatever they did before', () => {
+    const change = fc.tuple(fc.nat(4), fc.boolean(), fc.integer({ min: 1, max: 8 }), fc.boolean());
+    const property = fc.property(fc.array(change, { maxLength: 8 }), fc.boolean(), (changes, isQueued) => {
+      const pool = new Pool(4, isQueued ? { scheduling: { queueName: 'gpus' } } : {});
+      if (isQueued) pool.kueue = new SimulatedKueue();
+      for (const [node, exists, ticks, crashes] of changes) {
+        pool.setNode(node, exists);
+        pool.advance(ticks * tickSeconds);
+        if (crashes) pool.restartOperator();
+      }
+      for (const node of [0, 1]) pool.setNode(node, true);
+      pool.advance(1200);
+      const expected = Math.min(4, pool.nodes!.store.list().length);
+      assert.partialDeepStrictEqual(pool.status, {
+        phase: 'Running',
+        workers: { ready: expected },
+        restarts: { counted: 0 },
+      });
+    });
+    fc.assert(property, { numRuns: 5 });
+  });
+});

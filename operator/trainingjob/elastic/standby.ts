@@ -1,0 +1,103 @@
+/**
+ * A job that runs below its full size has a standby pod for each missing worker. The pod asks for the same resources
+ * and only idles, so the scheduler says when the job can grow, and an autoscaler adds the node.
+ */
+import { standbyVariable } from '@hayate/crds/elastic.ts';
+import { configVariable, labels } from '@hayate/crds/worker-config.ts';
+import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
+import { conditionOf, isFinished } from '../conditions.ts';
+import { type Action, type Plan, waking } from '../decision.ts';
+import { type Job, labelsOf } from '../desired/labels.ts';
+import { desiredPod } from '../desired/pod.ts';
+import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { lossOf } from '../failure/lost-nodes.ts';
+import type { Observed } from '../observe.ts';
+import { removePods } from '../removal.ts';
+import { attemptOf } from '../restart.ts';
+import { canGrow } from './facts.ts';
+
+const avoidedAnnotation = 'hayate.dev/avoided-nodes';
+/** A standby pod that has failed is replaced after this time, since its node may reject the next one too. */
+const retryMs = 60_000;
+
+/** Adds the creation of the standby pods to the plan of a running attempt. */
+export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
+  if (!wantsStandbyPods(observed, job) || !canGrow(observed) || !canGrow({ ...observed, status: plan.status }))
+    return plan;
+  const { replicas } = job.spec.workers;
+  const existing = new Set(observed.standby.map(({ metadata }) => metadata.name));
+  const pods = Array.from({ length: job.maxReplicas! - replicas }, (_, at) =>
+    standbyPod(observed, job, replicas + at, image),
+  );
+  const creations = pods.flatMap((pod): Action[] =>
+    existing.has(pod.metadata.name) ? [] : [{ kind: 'createPod', pod }],
+  );
+  return { ...plan, actions: [...plan.actions, ...creations] };
+}
+
+/** Standby pods outlast the end of their attempt, so that no other pod takes their nodes before the next one starts. */
+export function withoutStaleStandbyPods(observed: Observed, plan: Plan): Plan {
+  const { job, status, standby, nodes, timeLeft } = observed;
+  if (job === undefined || standby.length === 0) return plan;
+  const avoided = avoidedBy(observed, job).join();
+  const isStale = (pod: Pod) =>
+    !wantsStandbyPods(observed, job) ||
+    attemptOf(pod) !== status.attempt ||
+    pod.metadata.deletionTimestamp !== undefined ||
+    pod.metadata.annotations?.[avoidedAnnotation] !== avoided ||
+    lossOf(nodes, pod.spec.nodeName) !== undefined;
+  const retryLeftMs = (pod: Pod) => timeLeft(`retry ${pod.metadata.uid}`, retryMs);
+  const failed = standby.filter((pod) => hasEnded(pod) && !isStale(pod));
+  const removal = removePods(observed, job, [
+    ...standby.filter(isStale),
+    ...failed.filter((pod) => retryLeftMs(pod) <= 0),
+  ]);
+  const delaysMs = [...failed.map(retryLeftMs), removal.requeueAfterMs ?? 0].filter((ms) => ms > 0);
+  return delaysMs.reduce(waking, { ...plan, actions: [...removal.actions, ...plan.actions] });
+}
+
+/** A queued job may have no pod beyond its admission. */
+function wantsStandbyPods({ status }: Observed, { spec, maxReplicas }: Job): boolean {
+  const isQueued = conditionOf(status, 'Admitted') !== undefined;
+  return maxReplicas !== undefined && !isQueued && !isFinished(status) && !spec.suspend;
+}
+
+function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
+  return nodesToAvoid(job, status, nowMs)?.names ?? [];
+}
+
+/** It keeps the job's label, on which the template's anti-affinity may rely, but has no index and no DNS name. */
+function standbyPod(observed: Observed, job: Job, index: number, image: string): Pod {
+  const attempt = observed.status.attempt ?? 0;
+  const names = avoidedBy(observed, job);
+  const worker = withAvoidedNodes(
+    desiredPod(job, index, attempt, image),
+    names.length === 0 ? undefined : { names, required: true },
+  );
+  const { hostname: _hostname, subdomain: _subdomain, containers, ...spec } = worker.spec;
+  const { [labels.workerIndex]: _index, ...ownLabels } = worker.metadata.labels ?? {};
+  return {
+    ...worker,
+    metadata: {
+      ...worker.metadata,
+      name: `${job.name}-s${index}-a${attempt}`,
+      labels: { ...ownLabels, ...labelsOf(job, 'standby') },
+      annotations: { ...worker.metadata.annotations, [avoidedAnnotation]: names.join() },
+    },
+    spec: { ...spec, terminationGracePeriodSeconds: 5, containers: containers.with(0, idling(containers[0]!)) },
+  };
+}
+
+function idling(worker: Container): Container {
+  const {
+    readinessProbe: _readiness,
+    livenessProbe: _liveness,
+    startupProbe: _startup,
+    env = [],
+    ...container
+  } = worker;
+  return {
+    ...container,
+    env: [...env.filter(({ name }) => name !== configVariable), { name: standbyVariable, value: 'true' }],
+  };
+}

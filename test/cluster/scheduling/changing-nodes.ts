@@ -1,0 +1,161 @@
+/** Scenarios of busy-queue-suite.ts in which nodes leave, return or cannot take a job. */
+import assert from 'node:assert/strict';
+import { podResource } from '@hayate/operator/kube/core.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
+import { apply, client, kubectl } from '../kubernetes.ts';
+import { nodes } from './fixture.ts';
+import { apiVersion } from './kueue.ts';
+import { gpu, queueLabel, type Scenario, setStatus, type Tenant } from './tenant.ts';
+
+const unqueued = { [queueLabel]: undefined };
+
+const inPool = (pool: string, sizes: object) => ({
+  ...sizes,
+  processesPerWorker: 8,
+  resourceName: gpu,
+  template: { spec: { nodeSelector: { pool } } },
+});
+
+const elasticJob = ({ name }: Tenant) => ({
+  workers: inPool(name, { replicas: 4, minReplicas: 2 }),
+  training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1_000_000 },
+  checkpoint: { directory: 's3://checkpoints' },
+  failurePolicy: { maxRestarts: 0 },
+  limits: { startupSeconds: 30 },
+});
+
+const untilSize = (tenant: Tenant, summary: string) =>
+  tenant.until(
+    `${summary} workers`,
+    () => tenant.status().phase === 'Running' && tenant.status().workers?.summary === summary,
+  );
+
+const shrinksAndGrows =
+  (mode: 'unqueued' | 'queued' | 'topology'): Scenario =>
+  async (tenant) => {
+    await tenant.create({ nodes: 4, quota: 32, hasTopology: mode === 'topology' });
+    await tenant.submit('old', 8, elasticJob(tenant), mode === 'unqueued' ? unqueued : {});
+    await untilSize(tenant, '4/4');
+    const usage = '--output=jsonpath={.status.flavorsUsage[0].resources[0].total}';
+    const booked = async () => Number(await kubectl('get', 'clusterqueue', tenant.name, usage));
+    const untilBooked = (gpus: number) =>
+      tenant.until(`${gpus} booked GPUs`, async () => mode === 'unqueued' || (await booked()) === gpus);
+    return async () => {
+      await kubectl('delete', 'node', tenant.worker(1).spec.nodeName!);
+      await untilSize(tenant, '3/4');
+      await untilBooked(24);
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await untilSize(tenant, '4/4');
+      await untilBooked(32);
+      assert.equal(tenant.status().restarts?.counted, 0);
+      await tenant.until('the removal of other pods', () => tenant.pods().length === 4);
+    };
+  };
+
+const returnsAfterReboot =
+  (report: object): Scenario =>
+  async (tenant) => {
+    await tenant.create({ nodes: 1, quota: 8 });
+    const spec = { workers: inPool(tenant.name, { replicas: 1 }), failurePolicy: { maxRestarts: 0 } };
+    await tenant.submit('old', 8, spec, unqueued);
+    await tenant.untilRunning('old');
+    const setReady = (status: string) =>
+      setStatus(`node/fake-${tenant.name}-0`, { conditions: [{ type: 'Ready', status }] });
+    return async () => {
+      await setReady('Unknown');
+      await tenant.until('the report of the node', () => /unreachable/.test(tenant.message('Running')));
+      await setReady('True');
+      await client.patchStatus(podResource, tenant.name, 'old-w0-a1', { status: { phase: 'Failed', ...report } });
+      await tenant.untilRunning('old', 1);
+      assert.equal(tenant.status().failures?.[0]?.reason, 'NodeRestarted');
+    };
+  };
+
+const vanished = { name: 'worker', ready: false, state: { terminated: { exitCode: 255, reason: 'Unknown' } } };
+
+export const changingNodes: Record<string, Scenario> = {
+  'shrinks and grows with its nodes outside the queue': shrinksAndGrows('unqueued'),
+  'shrinks and grows with its nodes, and books only its size': shrinksAndGrows('queued'),
+  'shrinks and grows with the nodes of its topology': shrinksAndGrows('topology'),
+  'excuses a node that returns without its container': returnsAfterReboot({ containerStatuses: [vanished] }),
+  'excuses a node that returns without its labels': returnsAfterReboot({ reason: 'NodeAffinity' }),
+  'excuses a node that returns without its devices': returnsAfterReboot({ reason: 'UnexpectedAdmissionError' }),
+
+  async 'starts on a partial admission'(tenant) {
+    await tenant.create({ nodes: 4, quota: 24 });
+    return async () => {
+      await tenant.submit('old', 8, elasticJob(tenant));
+      await untilSize(tenant, '3/4');
+      assert.deepEqual([tenant.status().attempt, tenant.pods().length], [1, 3]);
+      assert.match(conditionOf(tenant.status(), 'ReducedSize')!.message, /not when quota becomes free/);
+    };
+  },
+
+  async 'leaves a faulty node whose name is not its hostname label'(tenant) {
+    await tenant.create({ nodes: 0, quota: 16, hasTopology: true });
+    const hostnames = [0, 1, 2].map((index) => `fake-${tenant.name}-${index}`);
+    await apply(
+      ...hostnames.map((name) => nodes.manifest(`${name}.zone`, { pool: tenant.name, 'kubernetes.io/hostname': name })),
+      // Kueue 0.19.2 takes a node for deleted unless one is named after its hostname label.
+      ...hostnames.map((name) => nodes.manifest(name, { pool: 'none', 'kubernetes.io/hostname': `not-${name}` })),
+    );
+    await tenant.fill();
+    return async () => {
+      tenant.assertAvoids(await tenant.failWorker(18));
+      assert.equal(tenant.status().restarts?.counted, 1);
+    };
+  },
+
+  async 'gives back its admission if a ResourceQuota refuses a pod'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16 });
+    const metadata = { name: 'capped', namespace: tenant.name };
+    await apply({ apiVersion: 'v1', kind: 'ResourceQuota', metadata, spec: { hard: { [`requests.${gpu}`]: 8 } } });
+    await kubectl('wait', 'resourcequota/capped', '--namespace', tenant.name, '--for=jsonpath={.status.used}');
+    await tenant.submit('old', 8, { limits: { startupSeconds: 10 } });
+    await tenant.until('the refusal', () => /exceeded quota/.test(tenant.message('Running')));
+    return async () => {
+      await tenant.submit('young', 8, { workers: inPool(tenant.name, { replicas: 1 }) });
+      await tenant.untilRunning('young');
+    };
+  },
+
+  async 'gives back every admission away from its volume, and returns to its zone'(tenant) {
+    const { name } = tenant;
+    const away = `${name}-away`;
+    const flavors = [name, away].map((flavor) => ({ name: flavor, resources: [{ name: gpu, nominalQuota: 16 }] }));
+    await tenant.create({ nodes: 2, quota: 16, spec: { resourceGroups: [{ coveredResources: [gpu], flavors }] } });
+    const volume = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
+    const storage = { storage: '1Gi' };
+    const inZone = { nodeSelectorTerms: [{ matchExpressions: [{ key: 'pool', operator: 'In', values: [name] }] }] };
+    await apply(
+      { apiVersion, kind: 'ResourceFlavor', metadata: { name: away }, spec: { nodeLabels: { pool: away } } },
+      ...[0, 1].map((index) => nodes.manifest(`fake-${away}-${index}`, { pool: away })),
+      {
+        apiVersion: 'v1',
+        kind: 'PersistentVolume',
+        metadata: { name },
+        spec: { ...volume, capacity: storage, local: { path: '/zonal' }, nodeAffinity: { required: inZone } },
+      },
+      {
+        apiVersion: 'v1',
+        kind: 'PersistentVolumeClaim',
+        metadata: { name: 'zonal', namespace: name, annotations: { 'pv.kubernetes.io/bind-completed': 'yes' } },
+        spec: { ...volume, volumeName: name, resources: { requests: storage } },
+      },
+    );
+    await tenant.submit('other');
+    await tenant.untilRunning('other');
+    await tenant.submit('old', 8, { checkpoint: { volumeClaimName: 'zonal' }, limits: { startupSeconds: 10 } });
+    return async () => {
+      await tenant.until('the advice', () => /PersistentVolumeClaim zonal/.test(tenant.message('Running')));
+      await tenant.until('two returns', () => (tenant.status().scheduling?.returnedAdmissions ?? 0) >= 2);
+      await Promise.all(tenant.pods('other').map((pod) => nodes.terminate(pod, 0)));
+      await tenant.untilRunning('old');
+    };
+  },
+
+  async 'is not healthy for Helm before it runs'(tenant) {
+    await tenant.create({ nodes: 0, quota: 16 });
+    return () => assert.rejects(tenant.helmUpgrade('5s'), /InProgress|deadline/);
+  },
+};
