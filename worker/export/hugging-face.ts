@@ -95,10 +95,15 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
 
 type ResolvedOptions = HuggingFaceOptions & { dtype: Dtype };
 
-const jsonFile = (name: string, value: unknown) => ({
-  name,
-  content: [Buffer.from(`${JSON.stringify(value, null, 2)}\n`)],
-});
+/** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
+const floatSetting =
+  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^(initializer_\w+|residual_weight|routed_scaling_factor)$/;
+
+function jsonFile(name: string, value: unknown): ModelFile {
+  const asFloat = (line: string, key: string) => (floatSetting.test(key) ? `${line}.0` : line);
+  const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": -?\d+(?=,?$)/gm, asFloat);
+  return { name, content: [Buffer.from(`${text}\n`)] };
+}
 
 /** The dtype of the model that the first stage started from. A multimodal model may name it only in `text_config`. */
 function baseDtypeOf({ config }: PretrainedInfo): Dtype | undefined {

@@ -106,6 +106,12 @@ describe('mixtures of experts @integration', function () {
       }
     });
 
+    it('keep whole numbers as floats in config.json where transformers needs floats', async () => {
+      await (await open(fixture('gemma4'))).write();
+      const config = readFileSync(join(root, String(folders - 1), 'config.json'), 'utf8');
+      assert.match(config, /"final_logit_softcapping": 2\.0,\n[^]*"hidden_size": 8,\n/);
+    });
+
     it('keep the layers for multi-token prediction in a merged export', async () => {
       const key = 'model.layers.2.mlp.experts.0.up_proj.weight';
       const extra = { shape: [2], data: Float32Array.of(3, 4) };
