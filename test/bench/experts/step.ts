@@ -59,7 +59,7 @@ await trainSingleRank(training, {
 });
 const results = batches.map(({ routing }, at): StepResult => {
   const own = ends.slice(warmUpSteps - 1 + at * steps, warmUpSteps + (at + 1) * steps);
-  const cpuSeconds = (own.at(-1)!.cpuSeconds - own[0]!.cpuSeconds) / steps;
+  const cpuSeconds = (own.at(-1).cpuSeconds - own[0]!.cpuSeconds) / steps;
   return { side: 'Hayate', routing, cpuSeconds, firstLoss: own[1]!.loss };
 });
 console.log(JSON.stringify(results));

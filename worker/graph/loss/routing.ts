@@ -44,7 +44,7 @@ interface Targets {
  */
 export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets, padding?: Padding): Ratio[] {
   const weighted = routings.filter(({ loadBalancingWeight }) => loadBalancingWeight > 0);
-  const kinds = Map.groupBy(weighted, (each) => `${each.probabilities.shape} ${each.loadBalancingWeight}`);
+  const kinds = Map.groupBy(weighted, (each) => `${each.probabilities.shape.join()} ${each.loadBalancingWeight}`);
   return [...kinds.values()].map((layers) => {
     const [first] = layers as [RecordedRouting];
     const isLabeled = tokenMask(first, targets);
@@ -89,7 +89,7 @@ function sumOverTokens(values: Tensor, isToken: Tensor): Tensor {
  * position, all positions count.
  */
 function tokenMask({ experts }: RecordedRouting, { objective, fed, batchSize }: Targets): Tensor {
-  const shape = [batchSize, (experts.shape[0] as number) / batchSize];
+  const shape = [batchSize, experts.shape[0] / batchSize];
   const at = objective.targets.findIndex((target) => target.dtype === 'int32' && target.shape.join() === shape.join());
   if (at === -1) return tf.ones([...shape, 1]);
   const hasLabel = maskIgnored(undefined, fed[at]!, objective.targets[at]!.labels?.ignoreIndex ?? defaultIgnoreIndex)!;

@@ -16,7 +16,7 @@ export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
   override computeOutputShape(shapes: Shape | Shape[]): Shape {
     const [q, k, v] = shapes as Shape[];
     const areHeads = [q, k, v].every((shape) => shape?.length === 4 && shape[1] === q?.[1] && shape[3] === q?.[3]);
-    if (areHeads && k![2] === v![2] && q![2]! % k![2]! === 0) return [q![0]!, q![1]!, q![2]! * q![3]!];
+    if (areHeads && k![2] === v![2] && Number.isInteger(q![2]! / k![2]!)) return [q![0]!, q![1]!, q![2]! * q![3]!];
     const expected = '[q, k, v] of [batchSize, length, heads, headDim], where the key heads divide the query heads';
     throw new TypeError(`${this.name} takes ${expected}, not ${JSON.stringify(shapes)}`);
   }

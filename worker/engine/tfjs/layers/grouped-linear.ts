@@ -41,8 +41,7 @@ tf.registerGradient({
     const engine = tf.engine();
     return {
       x: () => engine.runKernel('GroupedLinear', { x: dy, weights, groups }, { transposed: true, sums: x.rank === 2 }),
-      weights: () =>
-        engine.runKernel('GroupedLinearGrad', { x, dy, groups }, { numGroups: weights.shape[0] as number }),
+      weights: () => engine.runKernel('GroupedLinearGrad', { x, dy, groups }, { numGroups: weights.shape[0] }),
       groups: () => tf.zeros(groups.shape),
     };
   },

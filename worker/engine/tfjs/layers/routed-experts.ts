@@ -133,7 +133,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     // NaN ranks first, as in `torch.topk`. Each engine would order it differently.
     const ranked = tf.where(tf.isNaN(biased), tf.fill(biased.shape, Infinity), biased);
     if (groups === undefined || groups.topK === groups.count) return tf.topk(ranked, topK).indices;
-    const grouped = tf.reshape(ranked, [scores.shape[0] as number, groups.count, -1]);
+    const grouped = tf.reshape(ranked, [scores.shape[0], groups.count, -1]);
     const best = tf.topk(tf.sum(tf.topk(grouped, 2).values, 2), groups.topK).indices;
     const isBest = tf.expandDims(tf.sum(tf.oneHot(best, groups.count, 1, 0, 'float32'), 1), 2);
     const isEligible = tf.greater(tf.tile(isBest, [1, 1, grouped.shape[2] as number]), 0);

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Computation } from '../../../computation.ts';
 import { blockingOf } from '../../../grouped-blocks.ts';
 import { mapInputs } from '../../../kernel-call.ts';
