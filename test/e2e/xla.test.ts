@@ -33,7 +33,7 @@ describe("workers on XLA's CPU plugin @native", function () {
   afterEach(() => rig.close());
 
   it('compile once per job, resume bitwise from the cache after a kill, and rebuild a corrupt cache', async () => {
-    const job = { worldSize: 3, steps: 20, everySteps: 5, env: xlaEnv };
+    const job = { worldSize: 3, steps: 20, everySteps: 5, sharding: 'Auto', env: xlaEnv } as const;
     const killed = rig.start({ ...job, parameters: { fault: { rank: 1, step: 12, kind: 'hang' } } });
     await killed[0]!.waitForOutput(/wrote .*step-10/);
     const cache = defaultCacheDirectory(xlaEnv);
@@ -72,7 +72,8 @@ describe("workers on XLA's CPU plugin @native", function () {
   });
 
   it('neither search nor compile again if rank 0 is replaced together with its cache', async () => {
-    const job = { worldSize: 2, steps: 40, everySteps: 5, rejoin: true, parameters: { batchMs: 50 }, env: xlaEnv };
+    const rejoining = { worldSize: 2, rejoin: true, sharding: 'Auto', env: xlaEnv } as const;
+    const job = { ...rejoining, steps: 40, everySteps: 5, parameters: { batchMs: 50 } };
     const workers = rig.start(job);
     await workers[0]!.waitForOutput(/wrote .*step-5/);
     workers[0]!.signal('SIGKILL');
