@@ -158,7 +158,7 @@ function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
   // Of neighbours, those are kept that leave the embedding's scaling and the final normalization out of the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? cuts.at(-1)! : cuts[0]!));
+  return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? cuts.at(-1) : cuts[0]!));
 }
 
 /** Cuts after every few blocks, and around all of them. Wider parts before and after them are cut by their cost. */
@@ -167,7 +167,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   const stride = blocksPerSegment(repeats, count);
   if (ends.length < 2) return new Set();
   const first = ends[0]!;
-  const last = ends.at(-1)!;
+  const last = ends.at(-1);
   const segmentCost = (stride * (last.cost - first.cost)) / (ends.length - 1);
   const before = possible.filter(({ cost }) => cost < first.cost - segmentCost / 2);
   const between = ends.filter((end, at) => at % stride === 0 || end === last).map(({ after }) => after);
