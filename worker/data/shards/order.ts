@@ -129,7 +129,8 @@ function* positionsOf(
     positions.sort((a, b) => streamOf(a) - streamOf(b));
     const own = positions.slice(rank * batchSize, (rank + 1) * batchSize).sort((a, b) => a - b);
     yield* own;
-    for (let place = own.length; place < batchSize; place++) yield own.at(-1) ?? positions.at(-1)!;
+    const last: number = own.at(-1) ?? positions[globalBatchSize - 1]!;
+    for (let place = own.length; place < batchSize; place++) yield last;
   }
 }
 
