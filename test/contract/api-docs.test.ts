@@ -43,7 +43,7 @@ describe('Program API reference', () => {
 
   it('has a section for every export, and for every type that a signature uses', () => {
     const standard =
-      'ArrayLike AsyncIterable Float32Array Int32Array Iterable IteratorResult Pick Promise Readonly Record';
+      'ArrayLike AsyncIterable Float32Array Int32Array Iterable IteratorResult Omit Pick Promise Readonly Record';
     const others =
       'Parameters Partial RegExp ReturnType Uint8Array URL Tf DataTf LayersModel Shape TfSymbolicTensor TfTensor ProgramError';
     const known = new Set([...sections.map(({ name }) => name), ...`${standard} ${others}`.split(' ')]);

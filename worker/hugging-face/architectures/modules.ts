@@ -66,6 +66,7 @@ export interface ExpertsOptions
   router: string;
   /** The router's matrix within that module. Default: `weight`. */
   routerKey?: string;
+  /** Of the experts' gates, by its name in config.json. */
   activation: Activation;
 }
 

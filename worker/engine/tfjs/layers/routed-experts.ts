@@ -25,6 +25,7 @@ export interface RoutingOptions {
 export type ExpertProjection = 'gate_up' | 'down';
 
 export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
+  /** All experts of the layer. */
   numExperts: number;
   /** Experts per token. */
   topK: number;
