@@ -154,7 +154,7 @@ export const trainingJobSpec = withRules(
     holds: (s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template),
   },
   {
-    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker',
+    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker',
     message: 'training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker',
     fieldPath: '.training.globalBatchSize',
     holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers),

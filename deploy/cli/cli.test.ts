@@ -231,7 +231,7 @@ describe('hayate @integration', () => {
   });
 
   it('predicts scaling without benchmarking if --step-ms is given', async () => {
-    const options = ['--world-size', '1,8', '--bandwidth', '1Gbit/s', '--step-ms', '20', '--json'];
+    const options = ['--world-size', '1,8', '--bandwidth', '10Mbit/s', '--step-ms', '20', '--json'];
     const { status, out, err } = await run('plan', manifest('small', 'steps'), ...options);
     assert.equal(status, 0, err);
     const { worlds } = JSON.parse(out) as { worlds: Record<string, number>[] };

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { dryRunJob } from './dry-run.ts';
 import { type Manifest, readManifests } from './manifest.ts';
 import type { Terminal } from './output.ts';
-import { predictionLines } from './plan/report.ts';
+import { detailLines, predictionLines } from './plan/report.ts';
 import { validate } from './validate.ts';
 
 describe('hayate validate', () => {
@@ -110,7 +110,8 @@ describe('dryRunJob @integration', () => {
     };
     const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
     assert.ok(sized.ok && !endless.ok);
-    assert.match(predictionLines(sized.prediction).join('\n'), /2 epochs in 170 steps/);
+    assert.match(predictionLines(sized.prediction).join('\n'), /for 170 updates/);
+    assert.match(detailLines(sized.prediction).join('\n'), /2 epochs in 170 steps/);
     assert.match(endless.problem, /training.epochs needs the size of the dataset/);
   });
 });

@@ -229,7 +229,7 @@ export function describeKubernetesApi(name: string, base: () => string): void {
     });
 
     it('rejects schema violations and lists every cause', async () => {
-      const bad = { ...job('bad'), spec: { workers: { replicas: 0 }, training: { steps: 0, globalBatchSize: 64 } } };
+      const bad = { ...job('bad'), spec: { workers: { replicas: 0 }, training: { steps: -1, globalBatchSize: 64 } } };
       const { code, body } = await call('POST', jobs, bad);
       assert.equal(code, 422);
       assert.equal(body.reason, 'Invalid');

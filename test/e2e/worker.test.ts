@@ -162,7 +162,7 @@ describe('worker processes @e2e', function () {
 
   it('report all configuration errors at once and exit 2', async () => {
     const { training, ...rest } = rig.config({ worldSize: 2 });
-    const wrong = JSON.stringify({ ...rest, rank: -1, extra: 1, training: { ...training, steps: 0 } });
+    const wrong = JSON.stringify({ ...rest, rank: -1, extra: 1, training: { ...training, steps: -1 } });
     const worker = rig.startRaw({ HAYATE_CONFIG: wrong, HAYATE_ENGINE: 'abacus' });
     const { code, termination } = await worker.ended;
     assert.equal(code, 2);

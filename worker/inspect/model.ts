@@ -5,6 +5,7 @@ import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { pageName } from '../export/page/page.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../export/write-model.ts';
 import { type CheckpointModel, readModel, UnusableCheckpointError } from '../model-files/read-model.ts';
+import { exportsAdapter } from '../program/pretrained.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
@@ -79,6 +80,16 @@ export async function exportModel(
     defaultStorage,
     options,
   );
+}
+
+/** What an export in the Hugging Face format holds. Undefined for the other formats, which have every weight. */
+export function describeExport(
+  { layers: { pretrained } }: CheckpointModel['model'],
+  { format = 'huggingface', merge }: { format?: ModelFormat | undefined; merge?: boolean | undefined },
+): string | undefined {
+  if (pretrained === undefined || format !== 'huggingface') return undefined;
+  if (pretrained.adapterConfig === undefined) return 'model';
+  return exportsAdapter(pretrained) && !merge ? 'LoRA adapter' : 'merged model';
 }
 
 /** See {@link locateJobs}. */

@@ -7,8 +7,7 @@ import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
-import { exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
-import { exportsAdapter } from '@hayate/worker/program/pretrained.ts';
+import { describeExport, exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
@@ -63,12 +62,7 @@ export async function exportModels(
       const options = { dtype, merge, beforeReplacing, onFile, onDownload, setting: '--output' };
       return exportModel(directory, model, format, options);
     });
-    const { weights, pretrained } = model.layers;
-    const isAdapter = !request.merge && pretrained !== undefined && exportsAdapter(pretrained);
-    const adapted = pretrained?.adapterConfig && (isAdapter ? 'LoRA adapter' : 'merged model');
-    // The Hugging Face format splits fused weights, and omits those of a reference model.
-    const isHuggingFace = pretrained !== undefined && (request.format ?? 'huggingface') === 'huggingface';
-    const exported = isHuggingFace ? (adapted ?? 'model') : count(weights.length, 'weight');
+    const exported = describeExport(model, request) ?? count(model.layers.weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;

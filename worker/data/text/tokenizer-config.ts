@@ -76,8 +76,8 @@ function qwen(letters: string): TokenizerClass {
   };
 }
 
-const classes = new Map<string, TokenizerClass>(
-  Object.entries({
+const classes = new Map(
+  Object.entries<TokenizerClass>({
     Qwen2Tokenizer: qwen('\\p{L}'),
     Qwen3_5Tokenizer: qwen('\\p{L}\\p{M}'),
     GPT2Tokenizer: {
@@ -127,7 +127,7 @@ const classes = new Map<string, TokenizerClass>(
         },
       }),
     },
-  } satisfies Record<string, TokenizerClass>),
+  }),
 );
 
 const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
