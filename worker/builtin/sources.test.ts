@@ -108,7 +108,10 @@ describe('the sources of a built-in program', function () {
     const expected = 'u-q.a-b';
     mkdirSync(server.path('late'));
     write('late/a.jsonl', [plain]);
-    for (const chat of [{ ...plain, system: 'x' }, { prompt: [user], completion: 'c' }]) {
+    for (const chat of [
+      { ...plain, system: 'x' },
+      { prompt: [user], completion: 'c' },
+    ]) {
       write('late/b.jsonl', [...Array(200).fill(plain), chat]);
       const { training } = await open({ data: server.path('late'), validationSplit: 0 });
       assert.equal(training.filter(({ x }) => spelled(x as never).startsWith(expected)).length, 201);
@@ -116,7 +119,10 @@ describe('the sources of a built-in program', function () {
       assert.match(spelled(limited.training[0]!.x as never), /^qb/);
     }
     const pair = { prompt: 'q', chosen: 'b', rejected: 'c' };
-    const { training } = await open({ data: write('a.jsonl', [pair, { ...pair, system: 'x' }]), validationSplit: 0 }, 'dpo');
+    const { training } = await open(
+      { data: write('a.jsonl', [pair, { ...pair, system: 'x' }]), validationSplit: 0 },
+      'dpo',
+    );
     assert.ok(spelled(training[0]!.x.input_ids).startsWith(expected));
     const { program } = await open({ data: write('a.jsonl', [plain, { ...plain, system: 'x' }]) });
     const parameters = parseParameters(program, { model: server.path('model'), data: server.path('a.jsonl') });
@@ -130,7 +136,12 @@ describe('the sources of a built-in program', function () {
     const once = await open({ data: path });
     const heldOut = letters.split('').filter((_, row) => splitOf(row) === 'validation');
     assert.equal(labelsOf(once.validation), heldOut.map((letter) => `${letter}$`).join(' '));
-    const reversed = write('b.jsonl', texts(letters).reverse().map((row, id) => ({ id, ...row })));
+    const reversed = write(
+      'b.jsonl',
+      texts(letters)
+        .reverse()
+        .map((row, id) => ({ id, ...row })),
+    );
     const thrice = await open({ data: [path, reversed, path] });
     const sorted = (samples: { y: Int32Array }[]) => labelsOf(samples).split(' ').sort();
     for (const split of ['training', 'validation'] as const)
@@ -149,7 +160,8 @@ describe('the sources of a built-in program', function () {
 
   it('have a digest for each split, which does not depend on the other', async () => {
     const digestsOf = async (trained: string, validated: string) =>
-      (await open({ data: write('a.jsonl', texts(trained)), validationData: write('b.jsonl', texts(validated)) })).digests;
+      (await open({ data: write('a.jsonl', texts(trained)), validationData: write('b.jsonl', texts(validated)) }))
+        .digests;
     const first = await digestsOf('ab', 'c');
     const equalsFirst = ({ trainingRows, validationRows }: typeof first) => [
       trainingRows === first.trainingRows,
@@ -166,7 +178,10 @@ describe('the sources of a built-in program', function () {
         const keys = sources.flat().map((each) => each || {});
         const distinct = [...new Set(keys)];
         const numbers = numberRows(sources.map((hashes) => Float64Array.from(hashes)));
-        assert.deepEqual([...numbers], keys.map((key) => distinct.indexOf(key)));
+        assert.deepEqual(
+          [...numbers],
+          keys.map((key) => distinct.indexOf(key)),
+        );
       }),
     );
   });

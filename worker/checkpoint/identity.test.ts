@@ -56,7 +56,10 @@ describe('planResume', () => {
     const digests = 'dataRows dataFiles dataInputs validationRows validationFiles validationInputs'.split(' ');
     const text = (changed: string, parameters = {}, more = {}) => {
       const aspects = Object.fromEntries(digests.map((name) => [name, changed.includes(name) ? 'b' : 'a']));
-      return job({}, { builtin: 'causal-lm', encodingVersion: 4, parameters, aspects: { ...aspects, split: '', ...more } });
+      return job(
+        {},
+        { builtin: 'causal-lm', encodingVersion: 4, parameters, aspects: { ...aspects, split: '', ...more } },
+      );
     };
     const resume = (before: JobIdentity, now: JobIdentity) => {
       const { warnings, bestReset, refusal } = planResume(before, now, { step: 5 }, false);
@@ -68,7 +71,9 @@ describe('planResume', () => {
       const repacked = 'dataRows dataFiles dataInputs validationFiles validationInputs';
       const before = text('', {}, { dataSize: '8 samples' });
       assert.deepEqual(resume(before, text(repacked, { data: 'b' }, { dataSize: '9 samples' })), {
-        messages: ['the training data has changed from 8 samples to 9 samples. The current epoch may repeat or miss samples'],
+        messages: [
+          'the training data has changed from 8 samples to 9 samples. The current epoch may repeat or miss samples',
+        ],
         bestReset: undefined,
       });
       const changed = 'the validation data has changed';
@@ -80,10 +85,16 @@ describe('planResume', () => {
     });
 
     it('continues a job of version 0.3, and warns if equal rows have changed its split', () => {
-      const before = job({}, { builtin: 'causal-lm', encodingVersion: 3, aspects: { dataFiles: 'a', validationFiles: 'a' } });
+      const before = job(
+        {},
+        { builtin: 'causal-lm', encodingVersion: 3, aspects: { dataFiles: 'a', validationFiles: 'a' } },
+      );
       assert.deepEqual(resume(before, text('')), { messages: [], bestReset: undefined });
       const { messages, bestReset } = resume(before, text('', {}, { split: 'c' }));
-      assert.match(messages.join(), /^the validation split has changed, because equal rows .* trained on\. The current/);
+      assert.match(
+        messages.join(),
+        /^the validation split has changed, because equal rows .* trained on\. The current/,
+      );
       assert.notEqual(bestReset, undefined);
     });
   });

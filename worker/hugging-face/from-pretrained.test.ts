@@ -49,7 +49,12 @@ describe('fromPretrained', function () {
       {},
       /"mixtral" is not supported; .*qwen3_moe.* defineArchitecture/,
     ],
-    ['qwen3_5', { model_type: 'qwen3_5_moe', text_config: { num_experts: 8 } }, {}, /num_experts in config.json is not supported/],
+    [
+      'qwen3_5',
+      { model_type: 'qwen3_5_moe', text_config: { num_experts: 8 } },
+      {},
+      /num_experts in config.json is not supported/,
+    ],
     ['mistral3', { model_type: 'llava' }, {}, /model_type "llava" is not supported; use a model of type [\w, ]+$/],
     ['qwen3_5', { num_hidden_layers: 1, layer_types: null }, {}, /which also have model.language_model.layers.1/],
     ['mistral3', { tie_word_embeddings: true }, {}, /ties lm_head to the embedding, but their weights differ/],

@@ -55,7 +55,13 @@ export async function withNewestSnapshot(
   }
   const resumedFrom = `the in-memory snapshot of step ${counters.step} of rank ${newest.rank}`;
   log.info(`resuming from ${resumedFrom}`);
-  return { ...restored, state: { ...restored.state, decayShift: undefined, ...counters }, history, resumedFrom, identity: stored };
+  return {
+    ...restored,
+    state: { ...restored.state, decayShift: undefined, ...counters },
+    history,
+    resumedFrom,
+    identity: stored,
+  };
 }
 
 /** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */

@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs';
 import { peakBytes } from '../compile/budget/peak.ts';
 import { buildTraining } from '../compile/build.ts';
 import { planDecoder } from '../compile/plan-decoding.ts';
-import type { LayersModel } from '../engine/tf.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import type { LayersModel } from '../engine/tf.ts';
 import { isCausal } from '../hugging-face/config.ts';
 import { fromPretrained } from '../hugging-face/from-pretrained.ts';
 import { addSmolLm3, cases, fixture, start } from '../hugging-face/testing/fine-tune.ts';
@@ -69,7 +69,9 @@ describe('completions with a cache', function () {
   /** The completions before training, and the kind of decoder. */
   async function complete(name: string, engine: Engine, change = (model: LayersModel) => model) {
     await addSmolLm3();
-    const { build } = await fromPretrained(fixture(name), { config: name === 'gpt2' ? {} : { max_position_embeddings: 64 } });
+    const { build } = await fromPretrained(fixture(name), {
+      config: name === 'gpt2' ? {} : { max_position_embeddings: 64 },
+    });
     const rows = () => ({ numSamples: 2, x: new Int32Array(2 * trainedLength), y: new Int32Array(2 * trainedLength) });
     const model: CompletionOptions['model'] = (tf, sequenceLength) => change(build(tf, { sequenceLength }));
     const completions = () => ({ model, tokenizer, prompts, maxNewTokens });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { gpuModelOf } from '../../engine/gpu-models.ts';
-import { type Candidate, canRun, isBetter, unmetConstraints } from './estimate.ts';
 import { machineOf } from '../machine.ts';
+import { type Candidate, canRun, isBetter, unmetConstraints } from './estimate.ts';
 import type { Strategy } from './strategy.ts';
 
 const machine = machineOf(

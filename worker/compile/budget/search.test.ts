@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { machineOf } from '../machine.ts';
 import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
 import { largestSize } from './largest-size.ts';
-import { machineOf } from '../machine.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
 import type { Strategy } from './strategy.ts';

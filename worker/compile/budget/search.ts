@@ -1,5 +1,5 @@
-import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimate.ts';
 import type { Machine } from '../machine.ts';
+import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimate.ts';
 import type { Strategy } from './strategy.ts';
 
 /**

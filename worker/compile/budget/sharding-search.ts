@@ -1,5 +1,5 @@
-import { type Candidate, isBetter, unmetConstraints, updateSeconds } from './estimate.ts';
 import type { Machine } from '../machine.ts';
+import { type Candidate, isBetter, unmetConstraints, updateSeconds } from './estimate.ts';
 import { type EstimateStrategy, fastestStrategy, type SearchSpace, StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 

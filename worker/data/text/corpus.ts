@@ -303,7 +303,15 @@ async function tokenize(
   if (format === undefined) throw emptyDataset(files);
   if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!);
   checksum = crc32([...labels.keys()].join(), checksum);
-  return { formats: [...formats], hasChats: hasChats === true, numRows, unused: [...unused], checksum, labels: [...labels.keys()], skipped };
+  return {
+    formats: [...formats],
+    hasChats: hasChats === true,
+    numRows,
+    unused: [...unused],
+    checksum,
+    labels: [...labels.keys()],
+    skipped,
+  };
 }
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';

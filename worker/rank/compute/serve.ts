@@ -6,8 +6,8 @@ import {
   hasShardedWeights,
   mapTensors,
   shardCount,
-  specOf,
   smallStateBytes,
+  specOf,
   totalBytes,
 } from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';

@@ -89,7 +89,16 @@ export async function restore(context: Context, requirements: Requirements, iden
   log.info(`resuming from ${origin}`);
   const history = newest.history && (isOwn ? newest.history : { ...newest.history, warnings: undefined });
   const resumedFrom = `${origin} (${newest.path})`;
-  return { state, unusable, skipped: passedOver[0], otherJob, storedFrozen, history, resumedFrom, identity: newest.identity };
+  return {
+    state,
+    unusable,
+    skipped: passedOver[0],
+    otherJob,
+    storedFrozen,
+    history,
+    resumedFrom,
+    identity: newest.identity,
+  };
 }
 
 /**

@@ -35,7 +35,15 @@ describe('PhaseTracker', () => {
     wait(20);
     assert.deepEqual(tracker.status, { firstStepSeconds: 20 });
     tracker.stepEnded();
-    const phases = { starting: 3, planning: 2, compiling: 60, loading: 8, downloading: 4, validating: 40, firstStep: 20 };
+    const phases = {
+      starting: 3,
+      planning: 2,
+      compiling: 60,
+      loading: 8,
+      downloading: 4,
+      validating: 40,
+      firstStep: 20,
+    };
     assert.deepEqual([tracker.status, tracker.timeToFirstStep], [{}, phases]);
     assert.deepEqual(lines, [
       'validating: 40 s',

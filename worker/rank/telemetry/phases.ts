@@ -53,7 +53,9 @@ export class PhaseTracker {
   /** Undefined until the first step has ended. */
   get timeToFirstStep(): WorkerReport['timeToFirstStep'] {
     if (!this.#hasStepped) return undefined;
-    return Object.fromEntries(Object.entries(this.#seconds).map(([phase, seconds]) => [phase, Number(seconds.toFixed(2))]));
+    return Object.fromEntries(
+      Object.entries(this.#seconds).map(([phase, seconds]) => [phase, Number(seconds.toFixed(2))]),
+    );
   }
 
   /** Fields of /status. */
