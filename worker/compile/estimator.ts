@@ -178,8 +178,8 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
 
 /**
  * The peak in each layer's part of each pass. Layers from the repeated ones on are counted from the end, so that a
- * phase has the same name at every depth. The first repeated segment is left out, since a deeper model has a typical one
- * in its place.
+ * phase has the same name at every depth. The first repeated segment is left out, since a deeper model has a typical
+ * one in its place.
  */
 function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
   const repeats = graph.repeats!;

@@ -54,7 +54,9 @@ export interface MachineOptions {
 /** Ordinary Ethernet. */
 const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
-/** The shares of a GPU's published peaks that kernels reach, fitted to the step times of an H200 in docs/benchmarks.md. */
+/**
+ * The shares of a GPU's published peaks that kernels reach, fitted to the step times of an H200 in docs/benchmarks.md.
+ */
 const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
 /** NCCL's bus bandwidth on 8 H100 is 370 of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
 const gpuLinkEfficiency = 0.82;

@@ -34,8 +34,8 @@ export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxN
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
- * A pass reads all weights, however few tokens it has. That takes about as long as computing this many tokens. Gathering
- * sharded weights takes longer still.
+ * A pass reads all weights, however few tokens it has. That takes about as long as computing this many tokens.
+ * Gathering sharded weights takes longer still.
  */
 const tokensPerWeightRead = { cpu: 48, gpu: 256 };
 const gatherSlowdown = 64;

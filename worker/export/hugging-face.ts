@@ -177,7 +177,10 @@ async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
   return true;
 }
 
-/** An entry of the state dict or a stack of experts, with its adapter: two low-rank matrices, or the rows of trainable tokens. */
+/**
+ * An entry of the state dict or a stack of experts, with its adapter: two low-rank matrices, or the rows of trainable
+ * tokens.
+ */
 function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMapping[], model: TrainedModel) {
   const [a, b] = adapter as [WeightMapping, WeightMapping];
   const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
@@ -189,7 +192,9 @@ function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMappi
   return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
 }
 
-/** The weights that training does not use, such as those for images. They stay in the source, and are in no checkpoint. */
+/**
+ * The weights that training does not use, such as those for images. They stay in the source, and are in no checkpoint.
+ */
 async function otherWeights(pretrained: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
   const { source, config } = pretrained;
   if (source === undefined || !mayPassOnWeights(pretrained)) return [];

@@ -23,8 +23,9 @@ export interface CacheEntry {
 }
 
 /**
- * One pass of greedy decoding. Its feeds are the tokens, their positions, 1 for each that is not padding, and the cache.
- * Its first output has the most likely token after each. All of those but the cache are `[batchSize, chunkLength]`.
+ * One pass of greedy decoding. Its feeds are the tokens, their positions, 1 for each that is not padding, and the
+ * cache. Its first output has the most likely token after each. All of those but the cache are `[batchSize,
+ * chunkLength]`.
  */
 export interface DecodingGraph {
   graph: Graph;

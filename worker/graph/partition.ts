@@ -38,8 +38,8 @@ const maxUncutNodes = 1000;
 /** A model with this many equal blocks, about 14 transformer layers, is cut only between them. */
 const minRepeatedBlocks = 28;
 /**
- * The forward cost of a segment of equal blocks, in the units of `nodeCost`, from which its launches take only about 1 %
- * of its time. Larger segments would only take longer to compile.
+ * The forward cost of a segment of equal blocks, in the units of `nodeCost`, from which its launches take only about 1
+ * % of its time. Larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
 /** Cuts count as equally narrow within this factor, since small tensors such as positions may be live at only some. */
@@ -151,7 +151,9 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/** The cuts that are as narrow as the narrowest in a period. In a transformer, only the residual stream is live there. */
+/**
+ * The cuts that are as narrow as the narrowest in a period. In a transformer, only the residual stream is live there.
+ */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);

@@ -4,9 +4,13 @@ export interface WeightMapping {
   name: string;
   /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
   keys: readonly string[];
-  /** Other `keys` that a file may have instead. In these, `*` stands for each index of the first axis, as for experts. */
+  /**
+   * Other `keys` that a file may have instead. In these, `*` stands for each index of the first axis, as for experts.
+   */
   otherKeys?: readonly (readonly string[])[];
-  /** The keys in an adapter's file, which are never renamed, of a module that is `saved` or of experts that are merged. */
+  /**
+   * The keys in an adapter's file, which are never renamed, of a module that is `saved` or of experts that are merged.
+   */
   adapterKeys?: readonly string[];
   /** The size of that axis for each key, if there are several. */
   units?: readonly number[];
@@ -33,7 +37,9 @@ export interface WeightMapping {
   tiedTo?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
-  /** Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`, or that of a stack of experts. */
+  /**
+   * Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`, or that of a stack of experts.
+   */
   quantized?: readonly number[];
 }
 

@@ -1,7 +1,7 @@
 /**
- * `npm run bench -- planning [--jobs NAMES] [--json]`: the CPU time and memory of `hayate plan` for large jobs, of which
- * every GPU waits for the same work at startup. It needs no GPU and no weights. The jobs that are compiled download XLA's
- * CUDA plugin.
+ * `npm run bench -- planning [--jobs NAMES] [--json]`: the CPU time and memory of `hayate plan` for large jobs, of
+ * which every GPU waits for the same work at startup. It needs no GPU and no weights. The jobs that are compiled
+ * download XLA's CUDA plugin.
  */
 import { spawn } from 'node:child_process';
 import { mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';

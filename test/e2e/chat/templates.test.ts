@@ -23,7 +23,10 @@ import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts'
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
 
 const packages = ['trl==1.20.0', 'jinja2==3.1.6', 'markupsafe==3.0.4'];
-/** The only templates that may refuse a chat which they can render. Of the supported model families, only Gemma 4 has some. */
+/**
+ * The only templates that may refuse a chat which they can render. Of the supported model families, only Gemma 4 has
+ * some.
+ */
 const mayRefuse = [
   // The Jinja library lacks a method, a filter or a syntax that these use.
   /^deepseekv4_1_flash/,

@@ -19,8 +19,8 @@ export interface Costs {
   bytesOf: (id: ValueId) => number;
   workOf: (node: Node) => KernelWork;
   /**
-   * Ranks nodes for recomputation, in bytes of memory traffic that take as long. It does not depend on the machine, so a
-   * recomputation level means the same everywhere.
+   * Ranks nodes for recomputation, in bytes of memory traffic that take as long. It does not depend on the machine, so
+   * a recomputation level means the same everywhere.
    */
   timeOf: (node: Node) => number;
 }

@@ -77,7 +77,9 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
 }
 
-/** Sent before a plan with a replicated state compiles, if the model has pretrained weights. `initialize` may follow. */
+/**
+ * Sent before a plan with a replicated state compiles, if the model has pretrained weights. `initialize` may follow.
+ */
 export interface ReplicatedState {
   kind: 'replicated';
   layout: StateLayout;
