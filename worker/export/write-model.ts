@@ -14,7 +14,6 @@ import {
   huggingFaceFormat,
   isReplaced,
 } from './hugging-face.ts';
-import { modelCardName } from './model-card.ts';
 import { pageName, reportPage } from './page/page.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 
@@ -97,7 +96,7 @@ export async function writeModel(
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
     (!keepsBase && replaces('huggingface') && isReplaced(name)) ||
-    (!keepsBase && removesOtherFormats && [...copiedFiles, modelCardName].includes(name));
+    (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
   const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {

@@ -256,7 +256,7 @@ describe('an adapter as the model @integration', function () {
     const { env } = process;
     process.env = { ...env, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: newFolder() };
     try {
-      assertClose((await train('test/llama', { lora: {} })).before, first.after, 'the adapter');
+      assertClose((await train('test/adapter', { lora: {} })).before, first.after, 'the adapter');
     } finally {
       process.env = env;
       hub.close();

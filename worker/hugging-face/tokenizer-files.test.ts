@@ -47,12 +47,12 @@ describe("a pretrained model's tokenizer", function () {
 
   for (const each of reference.cases)
     it(`has the ids and special tokens of AutoTokenizer with ${each.name}${each.filler ? ' @integration' : ''}`, async () => {
-      const { encode, specialTokens } = await open(each);
+      const tokenizer = await open(each);
       assert.deepEqual(
-        reference.texts.map((text) => encode(text)),
+        reference.texts.map((text) => tokenizer.encode(text)),
         each.ids,
       );
-      assert.deepEqual(specialTokens, each.specialTokens);
+      assert.deepEqual(tokenizer.specialTokens, each.specialTokens);
     });
 
   it('is the same in the threads that tokenize large files @integration', async () => {
@@ -67,9 +67,9 @@ describe("a pretrained model's tokenizer", function () {
 
   it('refuses the settings that would give other ids than in transformers', async () => {
     await assert.rejects(openWith({ split_special_tokens: true }), /split_special_tokens is not supported/);
-    const { encode } = await openWith({ added_tokens_decoder: { 311: { content: '<x>', single_word: true } } });
-    assert.ok(encode('a <x>.').includes(311));
-    assert.throws(() => encode('é<x>'), /part of a word; turn off its single_word/);
+    const tokenizer = await openWith({ added_tokens_decoder: { 311: { content: '<x>', single_word: true } } });
+    assert.ok(tokenizer.encode('a <x>.').includes(311));
+    assert.throws(() => tokenizer.encode('é<x>'), /part of a word; turn off its single_word/);
   });
 
   it('renders chats that have tools with the template tool_use', async () => {

@@ -179,7 +179,9 @@ function runsOf(sequences: readonly Uint32Array[]): { before: number[]; ids: num
 }
 
 const strings = fc.oneof(
-  fc.string({ unit: fc.constantFrom(...'aB 1"\'\\\n\t<é\x00\x1f\x7f\x85\xa0\u2028\ufeff\uffff😀\u{e0001}') }),
+  fc.string({
+    unit: fc.constantFrom(...Array.from('aB 1"\'\\\n\t<é\x00\x1f\x7f\x85\xa0\u2028\ufeff\uffff😀\u{e0001}')),
+  }),
   fc.constantFrom('0', '2', '10', 'items', 'keys', 'get', 'length', 'type', '__proto__', 'constructor'),
 );
 /** JSON as text, with the forms that `JSON.stringify` never writes. */
@@ -309,7 +311,13 @@ const expressions = [
   ...'a, [a], a ~ b, a == b, a in b, a and b, a or b, not a, a[b], a.items is defined, a.length, a[-1], a[1:], a[::-1]'.split(
     ', ',
   ),
-  ...["'' + a", '[b] + a', '(a, b)', "a['items'] is string", 'a.items() | list', 'a.get(b, 0)', "{'k': a}.k"],
+  "'' + a",
+  '[b] + a',
+  '(a, b)',
+  "a['items'] is string",
+  'a.items() | list',
+  'a.get(b, 0)',
+  "{'k': a}.k",
   ...['strip()', "rstrip('a😀')", 'split()', 'split(none, 1)', 'split(b, 1)', 'replace(b, "x")', 'startswith(b)'].map(
     (call) => `a.${call}`,
   ),

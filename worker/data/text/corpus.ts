@@ -319,7 +319,7 @@ const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || form
 /** Whether any row of a format that may be plain text is a chat. This reads ahead, as it decides all such rows. */
 async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
   // Corrupt rows are reported when they are tokenized.
-  const options = { columns: columnsOf(columns), sampleBy: 'line', skip() {} } as const;
+  const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;
   let rowsLeft = columns.maxRows ?? Infinity;
   return await withScope({ ...dataScope(), skip: options.skip }, async () => {
     for (const file of files) {

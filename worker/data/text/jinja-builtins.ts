@@ -252,6 +252,7 @@ const indentOf = (width: unknown) => (typeof width === 'string' ? width : (repea
 function indent(value: unknown, width: unknown, first: unknown, blank: unknown): string {
   const prefix = indentOf(width ?? 4);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the line boundaries of Python's splitlines
+  // oxlint-disable-next-line no-control-regex -- Python's splitlines also splits at these.
   const lines = `${asText(value)}\n`.split(/\r\n|[\n-\r\x1c-\x1e\x85\u2028\u2029]/).slice(0, -1);
   const isIndented = (line: string, at: number) => (at === 0 ? isTrue(first) : line !== '' || isTrue(blank));
   return join([...lines.entries()], '\n', ([at, line]) => (isIndented(line, at) ? prefix + line : line));

@@ -112,6 +112,7 @@ function render(body: readonly Statement[], scope: Scope): string {
 function execute(body: readonly Statement[], scope: Scope, output: Output): 'Break' | 'Continue' | undefined {
   for (const node of body) {
     countStep();
+    // oxlint-disable-next-line typescript/switch-exhaustiveness-check -- The default handles all expressions.
     switch (node.type) {
       case 'Comment':
         break;
@@ -281,6 +282,7 @@ function argumentsOf(nodes: readonly Argument[], scope: Scope): [readonly unknow
   let positional: unknown[] = [];
   const keywords = new Map<string, unknown>();
   for (const node of nodes) {
+    // oxlint-disable-next-line typescript/switch-exhaustiveness-check -- The default handles positional arguments.
     switch (node.type) {
       case 'KeywordArgumentExpression':
         keywords.set(node.key.value, evaluate(node.value, scope));

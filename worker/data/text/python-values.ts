@@ -1,3 +1,4 @@
+import { types } from 'node:util';
 import { endOfString, parseBoundedJson } from '../../io/json.ts';
 
 /*
@@ -16,7 +17,7 @@ export class Tuple extends Array<unknown> {}
 export class Namespace extends Map<unknown, unknown> {}
 export type Dict = Readonly<Record<string, unknown>> | Map<unknown, unknown>;
 
-const isBoxed = (value: unknown) => value instanceof Number;
+const isBoxed = (value: unknown) => typeof value === 'object' && types.isNumberObject(value);
 export const float = (value: number): unknown => (Number.isSafeInteger(value) ? Object(value) : value);
 /** A float as an ordinary number, and any other value as it is. */
 export const unboxed = (value: unknown): unknown => (isBoxed(value) ? Number(value) : value);
@@ -133,9 +134,9 @@ export function strip(text: string, characters = whiteSpace, side?: 'left' | 'ri
   const lengthIf = (matches: (character: string) => boolean) => all.find(matches)?.length ?? 0;
   let start = 0;
   let end = text.length;
-  for (let length = 1; side !== 'right' && length > 0; start += length)
+  for (let length = Number(side !== 'right'); length > 0; start += length)
     length = lengthIf((character) => text.startsWith(character, start));
-  for (let length = 1; side !== 'left' && length > 0 && start < end; end -= length)
+  for (let length = Number(side !== 'left'); length > 0 && start < end; end -= length)
     length = lengthIf((character) => text.endsWith(character, end));
   return text.slice(start, end);
 }

@@ -59,7 +59,7 @@ export class GatedDeltaRule extends ConfiguredLayer<GatedDeltaRuleOptions> {
       at < 3 ? x : tf.mul(x, tf.reshape(cache.isToken, [...b.shape.slice(0, 2), 1, 1])),
     );
     let y!: tf.Tensor;
-    cache.recur([1, b.shape[0]! * b.shape[2]!, keyHeadDim, tokens[2]!.shape[3]!], (state) => {
+    cache.recur([1, b.shape[0] * b.shape[2]!, keyHeadDim, tokens[2]!.shape[3]!], (state) => {
       const result = chunkedDeltaRule(masked, undefined, state);
       y = result.y;
       return result.finalState();
