@@ -75,8 +75,7 @@ export class AdapterWeights {
    * merged, it also has the low-rank update.
    */
   apply(mapping: WeightMapping, key: string, base: StreamedTensor | undefined): StreamedTensor | undefined {
-    const replacement = this.#take(key, 'replacement');
-    let weight = replacement ?? base;
+    let weight = this.#take(key, 'replacement') ?? base;
     if (weight === undefined) return undefined;
     if (mapping.role !== 'head' && mapping.role !== 'newHead' && base !== undefined)
       weight = this.#resized(weight, base);
@@ -89,8 +88,6 @@ export class AdapterWeights {
 
     // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
     const isInputsFirst = mapping.layout !== 'transposed';
-    if (mapping.wasQuantized && replacement === undefined)
-      weight = isInputsFirst ? transposed(roundedToNf4(transposed(weight))) : roundedToNf4(weight);
     if (!this.#parts.has(`${key} A`) || !this.#parts.has(`${key} B`)) return weight;
     const a = this.#take(key, 'A')!;
     const b = this.#take(key, 'B')!;

@@ -7,7 +7,14 @@ import { readConfined } from '../io/local-files.ts';
 import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
 import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
-import { concatenated, selectRows, withMeanRows } from '../model-files/weight-edits.ts';
+import {
+  concatenated,
+  partOf,
+  roundedToNf4,
+  selectRows,
+  transposed,
+  withMeanRows,
+} from '../model-files/weight-edits.ts';
 import type { ModelLocation, PretrainedInfo, PretrainedSource, WeightMapping } from '../program/pretrained.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { AdapterWeights } from './adapter-weights.ts';
@@ -172,7 +179,10 @@ export async function matchStateDict(
     if (stored !== undefined) unused.delete(stored);
     const grows = growsEmbeddings && stored !== undefined && rows === vocabSize && stored.shape[0]! < rows!;
     const base = grows ? withMeanRows(stored, rows!) : stored;
-    return adapter === undefined || isOfExperts(mapping) ? base : adapter.apply(mapping, key, base);
+    if (adapter === undefined || isOfExperts(mapping)) return base;
+    if (!mapping.wasQuantized || base === undefined) return adapter.apply(mapping, key, base);
+    const fused = mapping.keys.flatMap((each) => find(each) ?? []);
+    return adapter.apply(mapping, key, roundedEntry(mapping, base, fused));
   };
   const adapterValues = (mapping: WeightMapping) => {
     if (mapping.tokenIds === undefined) return adapter?.matrix(mapping);
@@ -227,6 +237,18 @@ export async function matchStateDict(
     unused: unusedNames,
     hasFixedNames: true,
   };
+}
+
+/**
+ * The values that QLoRA computed with. Fused projections are quantized as one matrix, so a block may span two of them.
+ * @param fused the entries of the mapping, including `entry`
+ */
+function roundedEntry({ layout }: WeightMapping, entry: StreamedTensor, fused: StreamedTensor[]): StreamedTensor {
+  // GPT-2's Conv1D is stored as [inputs, outputs], in a single entry.
+  if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
+  const sizeOf = (entries: StreamedTensor[]) => entries.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
+  const matrix = roundedToNf4(concatenated(entry.name, [sizeOf(fused)], fused));
+  return partOf(matrix, sizeOf(fused.slice(0, fused.indexOf(entry))), entry.shape);
 }
 
 /**
