@@ -167,7 +167,7 @@ const validations = {
   stoppedEarly: z.string().optional(),
 };
 
-/** Prefix of the first `initialWeights` message if the loaded weights match the model poorly. */
+/** Begins the first `initialWeights` message of a poor match. Workers of 0.3 have no field for it. */
 export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
@@ -236,6 +236,8 @@ export const workerReport = z.object({
   /** The checkpoint or in-memory snapshot from which the attempt resumed, in words. */
   resumedFrom: z.string().optional(),
   initialWeights,
+  /** Whether most weights of the model are missing from the initial weights, or a frozen one is. */
+  isPoorMatch: z.boolean().optional(),
   data,
   loss: z.number().optional(),
   ...validations,

@@ -16,6 +16,7 @@ import {
   type ReportedValidation,
   startupPhases,
   type WorkerReport,
+  weightMismatchPrefix,
 } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
@@ -40,6 +41,8 @@ interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
+  /** Whether they match poorly. */
+  isPoorMatch: boolean;
   /** What became of the rows of each text dataset. */
   data?: readonly string[] | undefined;
   straggler: WorkerReport['straggler'];
@@ -178,6 +181,7 @@ function reported(report: WorkerReport): Reported {
     attempt: job.attempt,
     overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
+    isPoorMatch: report.isPoorMatch ?? report.initialWeights?.[0]?.startsWith(weightMismatchPrefix) === true,
     ...(report.data && { data: report.data }),
     straggler: report.straggler,
     warnings: report.warnings ?? [],

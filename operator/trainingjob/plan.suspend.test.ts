@@ -253,6 +253,13 @@ describe('planJob: progress', () => {
     assert.deepEqual(cluster.events, ['Started', 'Running', 'InitialWeightsMismatch', 'Restarting', 'Started']);
   });
 
+  it('takes a poor match from the field of the report, whatever its text says', () => {
+    const cluster = runningCluster();
+    cluster.report = { ...report(1), initialWeights: ['only 1 of the 4 weights'], isPoorMatch: true };
+    cluster.reconcile();
+    assert.equal(cluster.status.conditions?.find(({ type }) => type === 'InitialWeightsMatched')?.status, 'False');
+  });
+
   it('reports matching initial weights without an event', () => {
     const cluster = runningCluster();
     cluster.report = { ...report(1), initialWeights: ['all 4 weights of the model come from a.safetensors'] };

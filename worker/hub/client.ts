@@ -4,7 +4,7 @@ import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { nameOf, readAtMost } from '../io/http.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
-import { HttpFile, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
+import { HttpFile, HttpStatusError, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
 import { withDeadline } from '../storage/retry.ts';
 import type { Env, HubFile } from './cache.ts';
 import { hubAccess } from './dataset.ts';
@@ -68,7 +68,7 @@ export class HubClient {
       }
     } catch (error) {
       // The Hub lists the files of a gated model for everyone.
-      if (!/HTTP 40[13]/.test((error as Error).message)) throw error;
+      if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
       throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#model}`);
     }
   }

@@ -79,6 +79,12 @@ export function matchWeights(
   return result;
 }
 
+/** What the user is told about a match. */
+export interface MatchSummary {
+  messages: readonly string[];
+  isPoor: boolean;
+}
+
 /** Whether the match is probably a mistake: most weights are missing, or a frozen weight is. */
 export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): boolean {
   return matched.length < missing.length || missingFrozen.length > 0;

@@ -156,7 +156,7 @@ export class HttpFile {
   /** Returns the file offset of the response body. Only a ProgramError is permanent. */
   #accept({ status, headers }: HttpResponse, offset: number): number {
     if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
-    if (![200, 206, 416].includes(status)) throw this.#invalid(`HTTP ${status}; check the URL and headers`);
+    if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, status);
     const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers['content-range'] ?? '') ?? [];
     const length = headers['content-encoding'] === undefined ? headers['content-length'] : undefined;
     const size = status === 200 ? length : total;
@@ -174,5 +174,14 @@ export class HttpFile {
 
   #invalid(problem: string): ProgramError {
     return new ProgramError('badBatch', `cannot read ${this.name}: ${problem}`);
+  }
+}
+
+/** The server has refused a file for good. */
+export class HttpStatusError extends ProgramError {
+  readonly status: number;
+  constructor(file: string, status: number) {
+    super('badBatch', `cannot read ${file}: HTTP ${status}; check the URL and headers`);
+    this.status = status;
   }
 }

@@ -46,8 +46,8 @@ export function completeStatus(
 function weightsCondition({ report }: Observed): DesiredCondition[] {
   const [first, ...more] = report?.initialWeights ?? [];
   if (first === undefined) return [];
-  const isPoor = first.startsWith(weightMismatchPrefix);
-  const message = [isPoor ? first.slice(weightMismatchPrefix.length) : first, ...more].join('; ');
+  const isPoor = report?.isPoorMatch === true;
+  const message = [first.replace(weightMismatchPrefix, ''), ...more].join('; ');
   return [
     { type: 'InitialWeightsMatched', status: !isPoor, reason: isPoor ? 'InitialWeightsMismatch' : 'Loaded', message },
   ];

@@ -181,7 +181,7 @@ export class ChatTemplate {
         if (!isKept) throw leftOut(`message ${index + 1} (${role})`);
       }
 
-      const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences.at(-1).text);
+      const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences[sequences.length - 1]!.text);
       const continued = continuesLast ? sequences.pop()! : { text: '', spans: [] };
       const labelStart = () => {
         const endsRun = (turn: Turn, index: number) => index < answer && (isAnswer[index] || !turn.isTrained);

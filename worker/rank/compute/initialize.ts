@@ -7,7 +7,7 @@ import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
 import type { PieceReceivers } from '../../membership/pieces.ts';
-import { isPoorMatch, matchMessages } from '../../model-files/initial-weights.ts';
+import { isPoorMatch, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
 import type { SourceTensor } from '../../model-files/source-tensor.ts';
@@ -30,7 +30,7 @@ interface Sharing {
 export interface Initialized {
   kind: 'initialized';
   /** How the program's `initialWeights` match the model. */
-  match?: { messages: string[]; isPoor: boolean; names: readonly string[] };
+  match?: MatchSummary & { names: readonly string[] };
   /** Set if they come from a checkpoint of another job. */
   checkpointStep?: number | undefined;
 }

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { ReplicatedState } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
@@ -10,7 +11,7 @@ import { type PretrainedFiles, readInitialWeights } from '../state/initial-weigh
 export interface LoadedState {
   buffer: TrainingState;
   /** How the initial weights match the model. */
-  messages: readonly string[] | undefined;
+  match: MatchSummary | undefined;
 }
 
 /**
@@ -49,6 +50,6 @@ export class EarlyLoad {
     if (config.rank > 0 && settings.device === 'gpu') return undefined;
     if (!(await this.#files.areReady())) return undefined;
     const buffer = allocateState(layout);
-    return { buffer, messages: await readInitialWeights(this.#context, this.#compute, buffer, initialWeights) };
+    return { buffer, match: await readInitialWeights(this.#context, this.#compute, buffer, initialWeights) };
   }
 }

@@ -25,6 +25,7 @@ import type { AllReducePlan, LinkConstants } from '../../communication/types.ts'
 import type { BuildSummary, DeviceHandshake, IdentifiedBuild } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { GradientAllReduce } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
@@ -63,7 +64,7 @@ export interface RendezvousResult {
   /** See `Restored`. */
   resumedFrom?: string | undefined;
   /** See {@link initializeWeights}. */
-  initialWeights?: readonly string[] | undefined;
+  initialWeights?: MatchSummary | undefined;
 }
 
 /** Agrees with all ranks on endpoints, link constants, plan and initial state. See quorum.ts for the phases. */
@@ -149,7 +150,7 @@ export async function rendezvous(
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const isEmpty = isRestored ? restored.isPartial === true : !isLoaded && expectsBroadcast(context, built);
   const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
-  const initialWeights = needsWeights ? await initialize() : loaded?.messages;
+  const initialWeights = needsWeights ? await initialize() : loaded?.match;
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {

@@ -19,6 +19,7 @@ import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import { isS3 } from '../../storage/location.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { Initialized } from '../compute/initialize.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { PretrainedWeights } from '../compute/messages.ts';
@@ -144,7 +145,7 @@ export async function initializeWeights(
   source: string | undefined,
   shards?: ShardGroup,
   pretrained?: PretrainedFiles,
-): Promise<readonly string[] | undefined> {
+): Promise<MatchSummary | undefined> {
   if (source === undefined) return void (await compute.initialize({ state }));
   const places = placesOf(context);
   const { rank } = context.config;
@@ -179,7 +180,7 @@ export async function readInitialWeights(
   compute: Pick<ComputeLink, 'initialize'>,
   state: TrainingState,
   source: string,
-): Promise<readonly string[] | undefined> {
+): Promise<MatchSummary | undefined> {
   const { match } = await compute.initialize({ state, initialWeights: { source, context: placesOf(context) } });
   return logMatch(context, match);
 }
@@ -193,9 +194,9 @@ function placesOf(context: Context) {
   };
 }
 
-function logMatch({ config, log }: Context, match: Initialized['match']): readonly string[] | undefined {
+function logMatch({ config, log }: Context, match: Initialized['match']): MatchSummary | undefined {
   if (match !== undefined && config.rank === 0) log[match.isPoor ? 'warn' : 'info'](match.messages.join('; '));
-  return match?.messages;
+  return match;
 }
 
 /** False if the source is on a volume that this pod does not mount. A name that is no file may be on the Hub. */

@@ -17,6 +17,7 @@ import { isCausal } from '../../hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep, Timeline } from '../../timeline/recorded-step.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
 /** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */
@@ -69,7 +70,7 @@ export interface Run {
   /** Directory of the exported model. */
   model?: string;
   /** Human-readable summary of how the initial weights match the model. */
-  initialWeights?: readonly string[];
+  initialWeights?: MatchSummary;
   /** Result of an earlier attempt that finished training. Reported unchanged. */
   outcome?: RunResult;
 }
@@ -252,7 +253,10 @@ export function workerReport(run: Run): WorkerReport {
     step: run.step,
     totalSteps: run.totalSteps,
     engine: run.engine,
-    ...(run.initialWeights && { initialWeights: [...run.initialWeights] }),
+    ...(run.initialWeights && {
+      initialWeights: [...run.initialWeights.messages],
+      isPoorMatch: run.initialWeights.isPoor,
+    }),
     ...(run.built?.data && { data: run.built.data }),
     ...(run.timeToFirstStep && { timeToFirstStep: run.timeToFirstStep }),
     ...(run.resumedFrom !== undefined && { resumedFrom: run.resumedFrom }),
@@ -300,7 +304,7 @@ export function finalReport(
     worldSize: run.worldSize,
     steps: run.step,
     ...(run.built?.data && { data: run.built.data }),
-    ...(run.initialWeights && { initialWeights: [...run.initialWeights] }),
+    ...(run.initialWeights && { initialWeights: [...run.initialWeights.messages] }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
     weightsDigest: run.weightsDigest ?? '',

@@ -34,6 +34,7 @@ import { defaultStorage } from '../../storage/open-storage.ts';
 import { storageError } from '../../storage/storage-error.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../timeline/recorded-step.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import { CallbackRunner } from '../callbacks/runner.ts';
 import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
@@ -71,7 +72,7 @@ interface RestoredRun {
   warnings?: readonly ReportedWarning[];
   resumedFrom?: string | undefined;
   /** Summary of how the initial weights match the model. */
-  initialWeights?: readonly string[] | undefined;
+  initialWeights?: MatchSummary | undefined;
 }
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
