@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { chmod, copyFile, mkdir, readFile, rename, rm } from 'node:fs/promises';
+import { chmod, copyFile, mkdir, mkdtempDisposable, readFile, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 import { InstallError } from '../../../worker/engine/install/install-error.ts';
@@ -109,12 +109,14 @@ async function installZig(root: string, log: Log): Promise<string> {
   const host = `${process.platform}-${process.arch}`;
   const wheel = zigWheels[host];
   if (wheel === undefined) throw new InstallError([`The addon cannot be built on ${host}; use Linux or macOS.`]);
-  const download = `${directory}.download`;
-  const unpacked = path.join(download, 'unpacked');
-  await unpackWheel(await fetchWheel(wheel, download, log), unpacked, ['ziglang/']);
+  // Each build downloads to its own directory, since the package and the images may be built at the same time.
+  await using download = await mkdtempDisposable(`${directory}.download-`);
+  const unpacked = path.join(download.path, 'unpacked');
+  await unpackWheel(await fetchWheel(wheel, download.path, log), unpacked, ['ziglang/']);
   await chmod(path.join(unpacked, 'ziglang/zig'), 0o755);
-  await rename(path.join(unpacked, 'ziglang'), directory);
-  await rm(download, { recursive: true });
+  await rename(path.join(unpacked, 'ziglang'), directory).catch((error: unknown) => {
+    if (!existsSync(directory)) throw error;
+  });
   return directory;
 }
 
