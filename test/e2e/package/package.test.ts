@@ -63,7 +63,10 @@ describe('The npm package @e2e', function () {
       if (unreachable.test(String(error))) skipTest(this, 'the npm registry is unreachable');
       throw error;
     });
-    assert.match(output, /job.yaml: moons is valid\n[^]*predicted peak[^]*moons finished in .*% accuracy/);
+    assert.match(
+      output,
+      /job.yaml: moons is valid\n[^]*moons fits on 2 workers, in [\d.]+ \w+ per rank[^]*moons finished in .*% accuracy/,
+    );
     assert.match(output, /^ {2}model +\.hayate\/volume\/checkpoints\/models\/default\/moons$/m);
     assert.equal(program, readFileSync(path.join(directory, 'moons/program.ts'), 'utf8'));
     // The script's points are the middles of the two moons.
