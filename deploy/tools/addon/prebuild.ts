@@ -8,6 +8,7 @@ import { chmod, copyFile, mkdir, mkdtempDisposable, readFile, rename, rm } from 
 import path from 'node:path';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 import { InstallError } from '../../../worker/engine/install/install-error.ts';
+import { withLock } from '../../../worker/engine/install/lock.ts';
 import { findNodeHeaders, oldestGlibc } from '../../../worker/engine/install/machine.ts';
 import {
   directoryOf,
@@ -79,8 +80,12 @@ export async function prebuildAddon(directory: string, env: NodeJS.ProcessEnv, l
   const name = addonFileName();
   const toolchain = JSON.stringify([zig, zigOptions, await readFile(versionScript, 'utf8')]);
   const cached = path.join(root, `prebuilt-${createHash('sha256').update(toolchain).digest('hex').slice(0, 16)}`, name);
-  await installWheels(root, inputs, log);
-  if (!existsSync(cached)) await compile(cached, root, log);
+  const build = async () => {
+    await installWheels(root, inputs, log);
+    if (!existsSync(cached)) await compile(cached, root, log);
+  };
+  // Concurrent builds would delete each other's downloads, and leave an incomplete compiler in the cache.
+  await withLock(`${root} addon`.slice(-90), build, () => log('waiting for another process to build the addon'));
   await rm(directory, { recursive: true, force: true });
   await mkdir(directory, { recursive: true });
   await copyFile(cached, path.join(directory, name));
