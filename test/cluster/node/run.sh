@@ -9,6 +9,8 @@ cgroup=/hayate-test-$$
 hierarchies=(/sys/fs/cgroup)
 [ -e /sys/fs/cgroup/cgroup.procs ] || hierarchies=(/sys/fs/cgroup/*/) # cgroup v1: one hierarchy per controller
 
+# The node is a session of its own. With autogroups, it would not get the priority of the tests that wait for it.
+nice 2>/dev/null >/proc/self/autogroup || true
 for hierarchy in "${hierarchies[@]}"; do mkdir -p "$hierarchy$cgroup"; done
 # When init exits, the kernel kills all processes in the PID namespace and removes the mounts and the network.
 unshare --pid --fork --kill-child --mount --net "$here/node.sh" "$1" "$2" "$files" "$cgroup" || status=$?
