@@ -36,7 +36,7 @@ describe('the model of an earlier job', () => {
   it('is found once the job has finished', async () => {
     startJob('a', 1);
     write('a/1/step-5.safetensors', {});
-    await assertRefused(find(), /^job sft has not finished; apply this job once it has succeeded$/);
+    await assertRefused(find(), /^job sft has not finished: .* Apply this job once it has succeeded$/);
     finishJob('a');
     assert.deepEqual(await find(), { location });
   });
@@ -45,7 +45,7 @@ describe('the model of an earlier job', () => {
     startJob('b', 1);
     finishJob('b');
     startJob('a', 2);
-    await assertRefused(find(), /has not finished; .* or set model to \S+sft for the model of an older job/);
+    await assertRefused(find(), /has not finished: .* or set model to \S+sft for the model of an older job/);
     write('own/1/step-5.safetensors', {});
     assert.deepEqual(await find(), { location });
   });

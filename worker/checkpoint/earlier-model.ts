@@ -62,7 +62,7 @@ export async function finishedModel(
   const alternative = hasOlderModel ? `, or set model to ${location} for the model of an older job of that name` : '';
   return {
     kind: 'missing',
-    problem: `job ${name} has not finished; apply this job once it has succeeded${alternative}`,
+    problem: `job ${name} has not finished: it is still running, or has failed. Apply this job once it has succeeded${alternative}`,
   };
 }
 

@@ -17,6 +17,7 @@ import {
   copiedFiles,
   exportsAdapter,
   hubBaseOf,
+  isInJobStorage,
   type Lineage,
   lineageKey,
   lineageOf,
@@ -128,7 +129,7 @@ function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, opt
     // PEFT reads no shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
-    jsonFile('base_config.json', withLineage(config, { quantization })),
+    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization })),
     jsonFile('adapter_config.json', adapterConfig),
   ];
 }
@@ -199,7 +200,7 @@ async function otherWeights(pretrained: PretrainedInfo, { onDownload }: HuggingF
   const { source, config } = pretrained;
   if (source === undefined || !mayPassOnWeights(pretrained)) return [];
   // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
-  const origin = lineageOf(config).base ?? source;
+  const origin = isInJobStorage(source) ? (lineageOf(config).base ?? source) : source;
   try {
     const stateDict = await openStateDict(source, onDownload).catch(() => openStateDict(origin, onDownload));
     return stateDict.filter(({ name }) => isPassedOn(pretrained, name));

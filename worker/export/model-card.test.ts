@@ -14,6 +14,8 @@ const pretrained: PretrainedInfo = {
 };
 const sources = [
   { path: '/home/private/my chats.jsonl' },
+  { path: 'private/relative.jsonl' },
+  'https://private.example/other.csv#private',
   { path: 'openai/gsm8k', subset: 'main' },
   { path: 'hf://datasets/trl-lib/Capybara/data/*.parquet' },
   { path: 'https://private.example/private/rows.csv?signature=private' },
@@ -31,6 +33,7 @@ const history: History = {
     validationData: 's3://private/validation.jsonl',
     chatTemplate: '../private/own.jinja',
     prompts: `["Is hf_${'x'.repeat(34)} | mine?"]`,
+    addedTokens: '["/think"]',
     learningRate: '0.003',
   },
 };
@@ -47,7 +50,14 @@ describe('a model card', () => {
       datasets: ['openai/gsm8k', 'trl-lib/Capybara'],
       tags: ['hayate', 'lora'],
     });
-    for (const part of [commit, 'my chats.jsonl', 'rows.csv', '| learningRate | 0.003 |', 'after step 30 | 0.5'])
+    for (const part of [
+      commit,
+      'my chats.jsonl',
+      'rows.csv',
+      '"/think"',
+      '| learningRate | 0.003 |',
+      'after step 30 | 0.5',
+    ])
       assert.ok(card.includes(part), `${part} is missing in ${card}`);
   });
 

@@ -1,4 +1,6 @@
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
+import { z } from 'zod';
 import type { History } from '../checkpoint/history.ts';
 import { formatInteger, formatMetric } from '../format.ts';
 import { isCausal } from '../hugging-face/config.ts';
@@ -11,30 +13,52 @@ import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource }
 
 export const modelCardName = 'README.md';
 
-/** The last part of a path or URL. Names on the Hub, and other text, stay as they are. */
-function publicName(location: string): string {
-  const isPrivate = /^(\.{0,2}\/|(?!hf:)[a-z][\w+.-]*:\/\/)/i.test(location);
-  if (!isPrivate) return location;
-  const path = location.replace(/^\w+:\/\/[^/]*/, '').replace(/\?.*/, '');
+/** The last part of a path or URL. */
+function fileName(location: string): string {
+  const path = location.replace(/^(\w+:\/\/[^/]*)([^?#]*).*/s, '$2');
   return path.split('/').findLast((part) => part !== '') ?? '';
 }
 
-/** A setting is a string, or JSON that may have been cut off. */
-function publicSetting(text: string): string {
-  if (!/^[[{]/.test(text)) return publicName(text);
-  return text.replaceAll(/"((?:[^"\\]|\\.)*)"?/g, (_, content: string) => `"${publicName(content)}"`);
+const isHubModel = (name: string) => /^\w[\w.-]*\/\w[\w.-]*$/.test(name) && !/\.(jinja2?|j2)$/.test(name);
+
+const dataSource = z.looseObject({ path: z.string(), subset: z.string().optional(), split: z.string().optional() });
+type DataSource = z.output<typeof dataSource>;
+
+/** `data` is a location, or JSON. Version 0.3 may have cut that off, and its sources are then unknown. */
+function dataSources(setting: string): DataSource[] {
+  if (!/^[[{]/.test(setting)) return [{ path: setting }];
+  const given = [parseOptional(setting)].flat();
+  return given.flatMap((each) => (typeof each === 'string' ? { path: each } : (dataSource.safeParse(each).data ?? [])));
+}
+
+/** `owner/name`, if the source is a dataset on the Hub. */
+function hubDataset({ path, subset, split }: DataSource): string | undefined {
+  return (subset ?? split) === undefined ? /^hf:\/\/datasets\/([\w.-]+\/[\w.-]+)/.exec(path)?.[1] : path;
+}
+
+function publicSetting(name: string, value: string): string {
+  if (name === 'model' || name === 'chatTemplate') return isHubModel(value) ? value : fileName(value);
+  if (name !== 'data' && name !== 'validationData') return value;
+  const describe = (source: DataSource) => {
+    const { path, ...options } = source;
+    const shown = hubDataset(source) === undefined ? fileName(path) : path;
+    return Object.keys(options).length === 0 ? shown : `${shown} ${JSON.stringify(options)}`;
+  };
+  return dataSources(value).map(describe).join(', ');
 }
 
 function describeSource({ name, commit, job }: PretrainedSource): string {
   if (job !== undefined) return `the model of job ${job}`;
-  return commit === undefined ? publicName(name) : `${name} at commit ${commit}`;
+  return commit === undefined ? fileName(name) : `${name} at commit ${commit}`;
 }
 
 /** The models and the settings of a run by name, without secrets and locations. */
 export function publicRecipe(pretrained: PretrainedInfo | undefined, history: History | undefined) {
   const { source, adapterConfig: adapter } = pretrained ?? {};
   const [rank, alpha, dropout] = ['r', 'lora_alpha', 'lora_dropout'].map((key) => String(adapter?.[key]));
-  const settings = Object.entries(history?.recipe ?? {}).map(([name, value]) => [name, publicSetting(value)] as const);
+  const settings = Object.entries(history?.recipe ?? {}).map(
+    ([name, value]) => [name, publicSetting(name, value)] as const,
+  );
   return new Redactor(process.env).value<Record<string, string>>({
     ...(source && { 'base model': describeSource(source) }),
     ...(source?.adapter && { 'initial adapter': describeSource(source.adapter) }),
@@ -53,7 +77,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     pipeline_tag: pipelineTag(String(pretrained.config['architectures'])),
     base_model: base,
     base_model_relation: base && (isAdapter ? 'adapter' : 'finetune'),
-    datasets: hubDatasets(recipe['data'] ?? ''),
+    datasets: hubDatasets(history?.recipe?.['data'] ?? ''),
     tags: ['hayate', ...(pretrained.adapterConfig === undefined ? [] : ['lora'])],
   };
   // JSON values are valid YAML.
@@ -79,10 +103,8 @@ function pipelineTag(className: string): string {
   return className.endsWith('Classification') ? 'text-classification' : 'fill-mask';
 }
 
-/** A source on the Hub is an `hf://` URL, or has `owner/name` as its path. */
 function hubDatasets(data: string): string[] | undefined {
-  const names = data.matchAll(/(?<=hf:\/\/datasets\/|"path":")[\w.-]+\/[\w.-]+/g);
-  const unique = [...new Set(Array.from(names, ([name]) => name))];
+  const unique = [...new Set(dataSources(data).flatMap((source) => hubDataset(source) ?? []))];
   return unique.length === 0 ? undefined : unique;
 }
 

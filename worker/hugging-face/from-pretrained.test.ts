@@ -8,6 +8,7 @@ import { tf } from '../engine/tf.ts';
 import { huggingFaceFormat } from '../export/hugging-face.ts';
 import { trainedModel } from '../export/write-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
+import { initialize } from '../rank/compute/initialize.ts';
 import { type BuildOptions, fromConfig } from './build-model.ts';
 import type { Json } from './config.ts';
 import { fromPretrained } from './from-pretrained.ts';
@@ -201,6 +202,14 @@ describe('fromConfig', () => {
     fromConfig({ model_type: 'phi3', auto_map: {}, full_attn_mod: 1, interpolate_factor: 1, lm_head_bias: false });
     const gemma = { hidden_size: 2560, rope_scaling: { factor: 8, rope_type: 'linear' }, sliding_window: 1024 };
     fromConfig({ model_type: 'gemma3', text_config: gemma, vision_config: {}, eos_token_id: [1, 106] });
+  });
+
+  it('refuses to evaluate a classifier whose head would be random', async () => {
+    const { build } = await fromPretrained(fixture('vit'));
+    const { training, state } = await load((tf) => build(tf, { labels: ['a', 'b', 'c', 'd'] }));
+    const context = { program: '/', checkpoints: '/', job: { namespace: '', uid: '' } };
+    const request = { state, initialWeights: { source: fixture('vit'), context }, onlyEvaluates: true };
+    await assert.rejects(initialize(training, request), /would be random: classifier\.weight/);
   });
 
   it('says what the config of an adapter lacks', async () => {

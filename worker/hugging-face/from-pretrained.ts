@@ -5,7 +5,7 @@ import { rejectUnknownKeys } from '../data/samples.ts';
 import { maxBytesOf, type Repository } from '../hub/repository.ts';
 import { readConfined } from '../io/local-files.ts';
 import type { Transform } from '../program/pixels.ts';
-import { copiedFiles, isInJobStorage, lineageKey, type PretrainedSource } from '../program/pretrained.ts';
+import { copiedFiles, type PretrainedSource } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
@@ -197,10 +197,7 @@ async function openBase(adapter: string, { name, revision }: AdapterConfig['base
 
 async function wholeModelFiles(name: string, base: Repository): Promise<ModelFiles> {
   const json = await readJson(name, base, 'config.json');
-  // The lineage of an export is true only where its job has left it. Elsewhere, the model may have been changed since.
-  const { [lineageKey]: _, ...withoutLineage } = json ?? {};
-  const own = json === undefined || isInJobStorage(base.source) ? json : withoutLineage;
-  return { base, source: base.source, json: own, paths: await fetchAll(base, copiedFiles) };
+  return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
 }
 
 /** The paths of those of `wanted` that exist. */

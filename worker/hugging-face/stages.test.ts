@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { openEngine } from '../engine/open.ts';
+import { fromBfloat16, toBfloat16 } from '../engine/xla/bfloat16.ts';
 import { trainedModel, type WriteOptions, writeModel } from '../export/write-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { trainSingleRank } from '../step/testing/train-single-rank.ts';
@@ -261,6 +262,17 @@ describe('an adapter as the model @integration', function () {
       process.env = env;
       hub.close();
     }
+  });
+
+  it("keeps an earlier stage's small update in bfloat16, if its folder is the base model", async () => {
+    const earlier = await (await train(fixture('qwen3'))).write();
+    const weightOf = async (folder: string) =>
+      (await readSafetensors(join(folder, 'model.safetensors')))['model.embed_tokens.weight']!.data;
+    const exact = await weightOf(earlier);
+    const merged = await (await train(earlier, { lora: {} })).write({ merge: true });
+    assert.equal(readJson(merged, 'config.json').dtype, 'bfloat16');
+    // Only stochastic rounding takes the farther neighbour.
+    assert.notDeepEqual(await weightOf(merged), fromBfloat16(toBfloat16(exact)));
   });
 
   it('is not merged into a folder that also has the whole model', async () => {

@@ -7,14 +7,17 @@ import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
 import type { PieceReceivers } from '../../membership/pieces.ts';
-import { isPoorMatch, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
+import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
 import type { SourceTensor } from '../../model-files/source-tensor.ts';
+import { ProgramError } from '../../program/program-error.ts';
 
 export interface InitializeRequest {
   /** The state buffer. */
   state: TrainingState;
+  /** Set if nothing will be trained, so that a random weight would make the metrics meaningless. */
+  onlyEvaluates?: boolean;
   /** The names of the weights that come from other ranks. */
   received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
@@ -38,7 +41,7 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: TracedTraining,
-  { state, received, initialWeights }: InitializeRequest,
+  { state, received, initialWeights, onlyEvaluates }: InitializeRequest,
   onRead?: (tensors: number, total: number) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
@@ -47,6 +50,10 @@ export async function initialize(
   }
   const { source } = initialWeights;
   const fit = await matchPretrainedWeights(initialWeights, state, model);
+  if (onlyEvaluates && fit.missing.length > 0) {
+    const problem = `training.steps is 0, but these weights would be random: ${listNames(fit.missing)}`;
+    throw new ProgramError('badWeights', `${problem}; for a classifier, list the classes of the model in classes`);
+  }
   try {
     const onProgress = (done: number) => onRead?.(Math.round(done * fit.sources.size), fit.sources.size);
     await readShare([...fit.sources.values()], state, initialWeights, onProgress);

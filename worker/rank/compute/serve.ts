@@ -89,6 +89,7 @@ class Compute {
   readonly #snapshotLock = new SnapshotLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   #traced: TracedTraining | undefined;
+  #onlyEvaluates = false;
   /** Path of the program's module. */
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
@@ -152,7 +153,8 @@ class Compute {
     const defined = await loadProgram(training.program, directory, training.seed);
     const parameters = parseParameters(defined, training.parameters);
     const scheduled = withValidationSchedule(defined, parameters);
-    const loaded = onlyEvaluates(config) ? forEvaluation(scheduled) : scheduled;
+    this.#onlyEvaluates = onlyEvaluates(config);
+    const loaded = this.#onlyEvaluates ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
     // Taken on the data thread, while this one traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
@@ -230,7 +232,8 @@ class Compute {
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const report = this.#throttledProgress();
-    this.#post(await initialize(this.#traced!, request, (tensors, total) => report({ loading: { tensors, total } })));
+    const onRead = (tensors: number, total: number) => report({ loading: { tensors, total } });
+    this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead));
   }
 
   #throttledProgress(): (progress: StartupProgress) => void {

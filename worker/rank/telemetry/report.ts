@@ -237,8 +237,13 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
 function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record<string, string>> = {}) {
   const { program, parameters, precision, seed } = training;
   const given = { ...(program.builtin !== undefined && { program: program.builtin, ...parameters }), precision, seed };
-  const shown = (value: unknown) => redactUrls(typeof value === 'string' ? value : JSON.stringify(value)).slice(0, 500);
-  const entries = Object.entries(given).flatMap(([name, value]) => (value === undefined ? [] : [[name, shown(value)]]));
+  const shown = (value: unknown) => redactUrls(typeof value === 'string' ? value : JSON.stringify(value));
+  // The model card parses the sources of the data, of which there are at most 32.
+  const cut = (name: string, text: string) =>
+    name === 'data' || name === 'validationData' ? text : text.slice(0, 500);
+  const entries = Object.entries(given).flatMap(([name, value]) =>
+    value === undefined ? [] : [[name, cut(name, shown(value))]],
+  );
   return { ...(Object.fromEntries(entries) as Record<string, string>), ...optimizer };
 }
 
