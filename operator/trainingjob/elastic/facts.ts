@@ -11,6 +11,7 @@ import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { isOnLostNode } from '../removal.ts';
+import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 import type { SizeFacts } from './decide.ts';
@@ -51,10 +52,16 @@ function placedWorkers({ status, pods, nodes, nowMs }: Observed, size: number): 
   const members = pods.filter((pod) => isMember(pod, status, size) && isActive(pod));
   if (members.length < size && conditionOf(status, 'Running')?.reason !== 'QuotaExceeded') return undefined;
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
-  // A smaller job would need the same volume. If Kueue has pinned a pod, it also decides on the next size.
-  const lacksNode = (pod: Pod) =>
-    schedulingFailureOf(pod)?.blamesVolume === false &&
-    !(isTrue(status, 'Admitted') && pod.spec.nodeSelector?.[hostnameLabel]);
+  // A resize replaces all pods, so a rank 0 that has survived with the only checkpoints keeps waiting for the others.
+  const hasSurvived = (pod: Pod) => indexOf(pod) === 0 && attemptOf(pod) !== status.attempt && !isLost(pod);
+  if (conditionOf(status, 'CheckpointsPersistent')?.status === 'False' && members.some(hasSurvived)) return undefined;
+  const lacksNode = (pod: Pod) => {
+    const failure = schedulingFailureOf(pod);
+    // A smaller job would need the same volume for its rank 0.
+    if (failure === undefined || (failure.blamesVolume && indexOf(pod) === 0)) return false;
+    // If Kueue has pinned a pod, it also decides on the next size.
+    return !(isTrue(status, 'Admitted') && pod.spec.nodeSelector?.[hostnameLabel]);
+  };
   const placed = members.filter((pod) => !pending.includes(pod) && !isLost(pod)).length;
   return pending.every(lacksNode) && placed < size ? placed : undefined;
 }

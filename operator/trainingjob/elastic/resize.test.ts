@@ -56,6 +56,26 @@ class Pool extends SimulatedCluster {
 }
 
 describe('an elastic job', () => {
+  it('shrinks if only its last pod cannot reach the zone of a shared volume', () => {
+    const pool = new Pool(3);
+    const schedule = pool.schedule.bind(pool);
+    const message = `0/4 nodes are available: 1 node(s) had volume node affinity conflict, 3 Insufficient ${gpu}.`;
+    pool.schedule = (name, failure) => schedule(name, failure && { reason: 'Unschedulable', message });
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
+  });
+
+  it('keeps a rank 0 that has the only checkpoints while it waits for a node', () => {
+    const pool = new Pool(4, { checkpoint: {} });
+    pool.advance(60);
+    pool.setNode(1, false);
+    pool.advance(140);
+    pool.setNode(1, true);
+    pool.advance(100);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[], 'Running']);
+    assert.ok(pool.podNames.some((name) => name.endsWith('-w0-a1')));
+  });
+
   it('continues on the nodes that are left, and grows back without a restart', () => {
     const pool = new Pool(4);
     pool.advance(60);

@@ -67,6 +67,9 @@ describe('a global batch that the ranks do not divide', () => {
 
   const notMeans: Record<string, Loss> = {
     'a sum': (tf, y, p) => tf.sum(tf.squaredDifference(y, p)),
+    'a scaled sum': (tf, y, p) => tf.mul(0.5, tf.sum(tf.squaredDifference(y, p))),
+    'over all pairs': (tf, y, p) => tf.mean(tf.square(tf.sub(p, tf.reshape(y, [1, -1])))),
+    'a ratio per class': (tf, y, p) => tf.mean(tf.div(tf.sum(tf.mul(y, p), 0), tf.sum(tf.add(y, p), 0))),
     'a root mean square': (tf, y, p) => tf.sqrt(tf.mean(tf.squaredDifference(y, p))),
   };
   for (const [name, loss] of Object.entries(notMeans)) {

@@ -3,7 +3,7 @@
  * over the real samples, which `normalizeLoss` divides by the count of all ranks. See docs/design/data-and-models.md.
  */
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { inputsOf, type SampleMaskFeed, type ValueId } from '../graph.ts';
+import { inputsOf, type Node, type SampleMaskFeed, type ValueId } from '../graph.ts';
 import type { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
 import { type Mean, type Ratio, toRatio } from './mean.ts';
@@ -17,7 +17,7 @@ export interface LossArguments {
 
 export class Padding {
   readonly feed: SampleMaskFeed;
-  /** Whether a custom loss has returned a sum or an extremum over its batch, where a mean is expected. */
+  /** Whether a custom loss is no mean over samples: it is a sum or an extremum, or it combines several samples. */
   hasUnaveragedLoss = false;
   readonly #recording: Recording;
   readonly #mask: Tensor;
@@ -46,9 +46,13 @@ export class Padding {
     const mask = this.#mask;
     const termsByRun = this.#runs.map(({ start, size }) => {
       const isReal = tf.reshape(tf.slice(mask, start, 1), []);
+      const firstNode = this.#recording.nodes.length;
       const means = loss(size === mask.size ? given : (sliced(given, start, size) as LossArguments));
       const scalars = means.filter((mean) => mean instanceof tf.Tensor);
       this.hasUnaveragedLoss ||= scalars.some((scalar) => this.#isUnaveraged(this.#recording.valueOf(scalar)));
+      this.hasUnaveragedLoss ||= this.#recording.nodes
+        .slice(firstNode)
+        .some((node) => this.#combinesSamples(node, size));
       const ratios = means.map((mean) => toRatio(mean, size));
       return ratios.map(({ sum, count }) => ({ sum: tf.mul(sum, isReal), count: tf.mul(count, isReal) }));
     });
@@ -60,13 +64,29 @@ export class Padding {
     );
   }
 
-  /** A scaled sum is taken for a mean, since its factor may be the reciprocal of the batch size. */
+  /** Whether a node reduces the batch axis alone, as for a Dice loss per class, or broadcasts over pairs of samples. */
+  #combinesSamples(node: Node, size: number): boolean {
+    const shapeOf = (id: ValueId | undefined) => this.#recording.values[id ?? -1]?.shape ?? [];
+    const output = shapeOf(node.outputs[0]);
+    if (size === 1 || output.length === 0) return false;
+    if (/^(Sum|Mean|Max|Min)$/.test(node.kernel)) {
+      const axes = [node.attrs['axis'] ?? node.attrs['reductionIndices']].flat();
+      return shapeOf(node.inputs['x'] as ValueId)[0] === size && axes.includes(0);
+    }
+    const operands = inputsOf(node).map(shapeOf);
+    const spansOnly = (own: number, other: number) =>
+      operands.some((shape) => shape.at(own - output.length) === size && (shape.at(other - output.length) ?? 1) === 1);
+    return output.length >= 2 && spansOnly(0, 1) && spansOnly(1, 0);
+  }
+
+  /** A sum that is divided is taken for a mean, since that is how `tf.losses` computes one. */
   #isUnaveraged(scalar: ValueId): boolean {
     const node = this.#recording.nodes.findLast(({ outputs }) => outputs.includes(scalar));
     if (node === undefined) return false;
     if (/^(Sum|Max|Min)$/.test(node.kernel)) return true;
     return (
-      /^(Reshape|Identity|Cast|Neg|Add|Sub)$/.test(node.kernel) && inputsOf(node).some((id) => this.#isUnaveraged(id))
+      /^(Reshape|Identity|Cast|Neg|Add|Sub|Multiply)$/.test(node.kernel) &&
+      inputsOf(node).some((id) => this.#isUnaveraged(id))
     );
   }
 }
