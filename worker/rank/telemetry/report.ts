@@ -14,10 +14,10 @@ import type { AllReducePlan, LinkConstants } from '../../communication/types.ts'
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
 import { isCausal } from '../../hugging-face/config.ts';
+import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { RecordedStep, Timeline } from '../../timeline/recorded-step.ts';
-import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
 /** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */
