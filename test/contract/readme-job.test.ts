@@ -17,7 +17,9 @@ const root = path.resolve(import.meta.dirname, '../..');
 
 describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);
-  before(allowMissingWeights);
+  before(() => allowMissingWeights());
+  // Later test files run in the same thread.
+  after(() => allowMissingWeights(false));
 
   /** Its sharding, and the seconds per update at 25 Gbit/s. Asserts that a pod's request for 128Gi is enough. */
   async function plan(more: object) {

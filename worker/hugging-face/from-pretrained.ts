@@ -57,8 +57,8 @@ const opened = new Map<string, Promise<PretrainedModel>>();
 let needsWeights = true;
 
 /** Lets this thread open a folder that has only a config.json, which is enough to plan a step. */
-export function allowMissingWeights(): void {
-  needsWeights = false;
+export function allowMissingWeights(isAllowed = true): void {
+  needsWeights = !isAllowed;
 }
 
 /**
