@@ -55,7 +55,9 @@ function describeSource({ name, commit, job }: PretrainedSource): string {
 /** The models and the settings of a run by name, without secrets and locations. */
 export function publicRecipe(pretrained: PretrainedInfo | undefined, history: History | undefined) {
   const { source, adapterConfig: adapter } = pretrained ?? {};
-  const [rank, alpha, dropout] = ['r', 'lora_alpha', 'lora_dropout'].map((key) => String(adapter?.[key]));
+  const rank = String(adapter?.['r']);
+  const alpha = String(adapter?.['lora_alpha']);
+  const dropout = String(adapter?.['lora_dropout']);
   const settings = Object.entries(history?.recipe ?? {}).map(
     ([name, value]) => [name, publicSetting(name, value)] as const,
   );

@@ -67,7 +67,8 @@ export class StrategySearch {
     };
     // The last move may save more than necessary, or make earlier ones unnecessary.
     for (const { strategy, deviceBytes } of await this.#moves(previous)) {
-      let [low, high] = [0, deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation];
+      let low = 0;
+      let high = deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation;
       await consider(strategy);
       while (low < high) {
         const middle = Math.floor((low + high) / 2);
