@@ -11,6 +11,6 @@ import { pluginFiles, pluginWheels } from '../../worker/engine/install/xla/wheel
 export async function withCudaPlugin(env: NodeJS.ProcessEnv): Promise<NodeJS.ProcessEnv> {
   if (isInstalled(env, 'gpu')) return env;
   const root = cacheRoot(env, 'deviceless');
-  await installWheels(root, pluginWheels.gpu, (line) => console.log(`      ${line}`));
+  await installWheels(root, [pluginWheels.gpu], (line) => console.log(`      ${line}`));
   return { ...env, HAYATE_XLA_PLUGIN: path.join(directoryOf(root, pluginWheels.gpu), pluginFiles.gpu) };
 }

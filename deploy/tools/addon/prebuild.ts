@@ -81,7 +81,7 @@ export async function prebuildAddon(directory: string, env: NodeJS.ProcessEnv, l
   const toolchain = JSON.stringify([zig, zigOptions, await readFile(versionScript, 'utf8')]);
   const cached = path.join(root, `prebuilt-${createHash('sha256').update(toolchain).digest('hex').slice(0, 16)}`, name);
   const build = async () => {
-    await installWheels(root, inputs, log);
+    await installWheels(root, [inputs], log);
     if (!existsSync(cached)) await compile(cached, root, log);
   };
   // Concurrent builds would delete each other's downloads, and leave an incomplete compiler in the cache.

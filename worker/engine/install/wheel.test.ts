@@ -70,7 +70,7 @@ printf "$name" > "$last/$name.whl"
     }
   };
   const cache = () => path.join(root, 'cache');
-  const install = (wheels = set) => installWheels(cache(), wheels, () => {});
+  const install = (wheels = set) => installWheels(cache(), [wheels], () => {});
 
   it('merges the wheels into one directory, makes tools executable and cleans up', async () => {
     await withPython('', install);
@@ -79,6 +79,14 @@ printf "$name" > "$last/$name.whl"
     assert.equal(statSync(path.join(directory, 'nvidia/bin/tool')).mode & 0o111, 0o111);
     assert.deepEqual(readdirSync(cache()), [path.basename(directory)]);
     assert.deepEqual(missingWheels(cache(), set), []);
+  });
+
+  it('downloads a wheel once for all the sets that need files of it', async () => {
+    const headers = { name: 'headers', wheels: [wheelOf('one', 'include/one.h')] };
+    await withPython('', () => installWheels(cache(), [set, headers], () => {}));
+    assert.equal(readFileSync(path.join(root, 'requests'), 'utf8'), 'one\ntwo\n');
+    assert.deepEqual(readdirSync(directoryOf(cache(), headers), { recursive: true }), ['include', 'include/one.h']);
+    assert.equal(readdirSync(cache()).length, 2);
   });
 
   it('reports a network failure in one line and resumes on the next run', async () => {

@@ -131,22 +131,43 @@ export function diskBytesOf(wheels: readonly PartialWheel[]): number {
   return wheels.reduce((sum, wheel) => sum + wheel.unpackedBytes, Math.max(0, ...wheels.map(({ bytes }) => bytes)));
 }
 
+/** The wheels that the sets still lack. Several sets may need files of the same wheel, which is listed once. */
+export function wheelsToDownload(root: string, sets: readonly WheelSet[]): Wheel[] {
+  const missing = sets.flatMap((set) => missingWheels(root, set));
+  return [...Map.groupBy(missing, ({ sha256 }) => sha256).values()].map(([first]) => first!);
+}
+
 /** Downloads, verifies and unpacks the wheels sequentially. Resumes an interrupted installation. */
-export async function installWheels(root: string, set: WheelSet, log: (line: string) => void): Promise<void> {
-  const directory = directoryOf(root, set);
-  const [partial, downloads] = [`${directory}.partial`, `${directory}.download`];
-  for (const wheel of missingWheels(root, set)) {
-    const download = path.join(downloads, wheel.package);
-    const unpacked = path.join(download, 'unpacked');
-    await unpackWheel(await fetchWheel(wheel, download, log), unpacked, wheel.files);
-    for (const file of wheel.files) {
-      // Python's zipfile drops permissions.
-      if (file.includes('/bin/')) await chmod(path.join(unpacked, file), 0o755);
-      await mkdir(path.dirname(path.join(partial, file)), { recursive: true });
-      await rename(path.join(unpacked, file), path.join(partial, file));
-    }
+export async function installWheels(
+  root: string,
+  sets: readonly WheelSet[],
+  log: (line: string) => void,
+): Promise<void> {
+  for (const wheel of wheelsToDownload(root, sets)) {
+    const uses = sets.flatMap((set) =>
+      missingWheels(root, set)
+        .filter(({ sha256 }) => sha256 === wheel.sha256)
+        .map(({ files }) => ({ directory: directoryOf(root, set), files })),
+    );
+    const download = path.join(`${uses[0]!.directory}.download`, wheel.package);
+    const file = await fetchWheel(wheel, download, log);
+    for (const { directory, files } of uses) await installFiles(file, files, `${directory}.partial`);
     await rm(download, { recursive: true });
   }
-  if (!existsSync(directory)) await rename(partial, directory);
-  await rm(downloads, { recursive: true, force: true });
+  for (const directory of sets.map((set) => directoryOf(root, set))) {
+    if (!existsSync(directory)) await rename(`${directory}.partial`, directory);
+    await rm(`${directory}.download`, { recursive: true, force: true });
+  }
+}
+
+/** Unpacks beside the wheel first, so that `target` only ever has complete files. */
+async function installFiles(wheelFile: string, files: readonly string[], target: string): Promise<void> {
+  const unpacked = path.join(path.dirname(wheelFile), 'unpacked');
+  await unpackWheel(wheelFile, unpacked, files);
+  for (const file of files) {
+    // Python's zipfile drops permissions.
+    if (file.includes('/bin/')) await chmod(path.join(unpacked, file), 0o755);
+    await mkdir(path.dirname(path.join(target, file)), { recursive: true });
+    await rename(path.join(unpacked, file), path.join(target, file));
+  }
 }
