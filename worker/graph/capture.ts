@@ -71,12 +71,11 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
 
 async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
   const { batchSize, paddingSamples = 0 } = request;
-  let padding: Padding | undefined;
-  const captured = await capture(request, (session) => {
+  const traced = await capture(request, (session) => {
     const { recording, model, backend } = session;
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
-    if (paddingSamples > 0) padding = new Padding(recording, batchSize, paddingSamples);
+    const padding = paddingSamples > 0 ? new Padding(recording, batchSize, paddingSamples) : undefined;
     const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
       const { predictions, masks, objective, routings } = predict(session, request, feeds, true);
@@ -111,18 +110,19 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
       ({ name }) => recording.weights.find((weight) => weight.name === name)?.initial ?? new Float32Array(),
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
-    return { graph, initial, described: session.describe(variables), objective, countGraph, isSingleMean, notes };
+    const described = session.describe(variables);
+    const obstacle = padding && (paddingObstacle(graph, batchSize) ?? padding.lossObstacle());
+    return { graph, initial, described, objective, countGraph, isSingleMean, notes, obstacle };
   });
-  if (padding !== undefined) checkPadding(captured.graph, batchSize, padding);
+  const { obstacle, ...captured } = traced;
+  if (obstacle !== undefined) throw unevenBatchError(obstacle);
   return captured;
 }
 
-/** Throws ConfigurationError if the result would depend on the padding, or on how the samples are split. */
-function checkPadding(graph: Graph, batchSize: number, { hasUnaveragedLoss }: Padding): void {
-  const obstacle = hasUnaveragedLoss ? 'the loss is no mean over samples' : paddingObstacle(graph, batchSize);
-  if (obstacle === undefined) return;
+/** @param obstacle why the result would depend on the padding, or on how the samples are split */
+function unevenBatchError(obstacle: string): ConfigurationError {
   const problem = `the ranks do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
-  throw new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
+  return new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
 }
 
 /** A graph that evaluates a model on one validation batch. */

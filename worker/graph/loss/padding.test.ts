@@ -32,6 +32,8 @@ describe('a global batch that the ranks do not divide', () => {
   const squaredErrors: Record<string, Loss> = {
     'a built-in loss': 'mse',
     'a custom mean': (tf, y, p) => tf.mean(tf.squaredDifference(y, p)),
+    'a sum divided by its size': (tf, y, p) => tf.div(tf.sum(tf.squaredDifference(y, p)), p.size),
+    'a loss of tf.losses': (tf, y, p) => tf.losses.meanSquaredError(y, p),
     'a sum and a count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: p.size }),
   };
   for (const [name, loss] of Object.entries(squaredErrors)) {
@@ -68,14 +70,40 @@ describe('a global batch that the ranks do not divide', () => {
   const notMeans: Record<string, Loss> = {
     'a sum': (tf, y, p) => tf.sum(tf.squaredDifference(y, p)),
     'a scaled sum': (tf, y, p) => tf.mul(0.5, tf.sum(tf.squaredDifference(y, p))),
+    'a sum divided by a constant': (tf, y, p) => tf.div(tf.sum(tf.squaredDifference(y, p)), 8),
+    'a sum with a constant count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: 3 }),
+    'a sum that is zero for small values': (tf, _, p) => tf.sum(tf.relu(tf.sub(tf.abs(p), 2))),
+    'a maximum': (tf, y, p) => tf.max(tf.squaredDifference(y, p)),
+    'a softmax over the batch': (tf, y, p) => tf.mean(tf.mul(y, tf.transpose(tf.logSoftmax(tf.transpose(p))))),
     'over all pairs': (tf, y, p) => tf.mean(tf.square(tf.sub(p, tf.reshape(y, [1, -1])))),
     'a ratio per class': (tf, y, p) => tf.mean(tf.div(tf.sum(tf.mul(y, p), 0), tf.sum(tf.add(y, p), 0))),
     'a root mean square': (tf, y, p) => tf.sqrt(tf.mean(tf.squaredDifference(y, p))),
   };
   for (const [name, loss] of Object.entries(notMeans)) {
-    it(`is refused if the loss is ${name}`, () =>
-      assert.rejects(capture(loss, 8, 3), { code: 'unevenBatch', message: /no mean over samples/ }));
+    it(`is refused if the loss is ${name}`, async () => {
+      const refusal = { code: 'unevenBatch', message: /is no mean over samples|depend on each other/ };
+      await assert.rejects(capture(loss, 8, 3), refusal);
+      // These call the loss with one sample at a time.
+      await assert.rejects(capture(loss, 3, 2), refusal);
+      await assert.rejects(capture(loss, 3, 4), refusal);
+    });
   }
+
+  it('checks the loss of long sequences of many classes, whose number is written into it', async () => {
+    const classes = 3000;
+    const layers = (tf: Tf) => [tf.layers.dense({ inputShape: [4096, 1], units: classes })];
+    const lossWith =
+      (reduction: 'mean' | 'sum'): Loss =>
+      (tf, _, p) =>
+        tf[reduction](tf.mul(tf.logSoftmax(p), tf.range(0, classes)));
+    await capture(lossWith('mean'), 8, 3, layers);
+    await assert.rejects(capture(lossWith('sum'), 8, 3, layers), /the loss is no mean/);
+  });
+
+  it('is refused if the loss cannot be checked', async () => {
+    const noisy: Loss = (tf, _, p) => tf.mean(tf.mul(p, tf.randomNormal(p.shape)));
+    await assert.rejects(capture(noisy, 8, 3), /could not be checked .*it draws random numbers/);
+  });
 
   it('is refused with batch normalization', async () => {
     const layers = (tf: Tf) => [linear(tf), tf.layers.batchNormalization()];
