@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
@@ -7,9 +8,21 @@ import { tarOf } from '../../worker/data/testing/shards.ts';
 import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, programNamed } from './outcomes.ts';
-import { range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
+import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
-const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
+/** Blanks `dataStreams` in the header of a checkpoint, which 0.3 did not write, and renews the header's checksum. */
+function downgrade(file: string): void {
+  const bytes = readFileSync(file);
+  const original = bytes.toString('latin1', 0, 8 + Number(bytes.readBigUInt64LE()));
+  const [field] = /,\\"dataStreams\\":\d+/.exec(original)!;
+  const [checksum] = /[0-9a-f]{64}/.exec(original)!;
+  const header = original.replace(field, ' '.repeat(field.length));
+  const renewed = createHash('sha256')
+    .update(header.replace(checksum, '0'.repeat(64)), 'latin1')
+    .digest('hex');
+  bytes.write(header.replace(checksum, renewed), 'latin1');
+  writeFileSync(file, bytes);
+}
 
 describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function () {
   this.timeout(1_800_000);
@@ -42,18 +55,35 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
     return Object.values(await readSafetensors(file!)).flatMap(({ data }) => [...data]);
   }
 
-  it('sees every sample of a WebDataset once, in the same step as on one rank @e2e', async () => {
+  /** Writes a WebDataset of 96 samples, and returns a job whose weights tell when it saw each. */
+  async function visitsInShards(): Promise<WorkerGroupOptions> {
     for (const shard of range(6)) {
       const files = range(16).map((at) => [`${16 * shard + at}.txt`, 'sample']);
       writeFileSync(path.join(rig.directory, `${shard}.tar`), await tarOf(Object.fromEntries(files)));
     }
     const parameters = { shards: path.join(rig.directory, '{0..5}.tar') };
-    const weights = await resizeAndCompare({ program: programNamed('visits-in-shards'), parameters }, 1);
+    return { program: programNamed('visits-in-shards'), parameters };
+  }
+
+  function assertOneVisitEach(weights: readonly number[]): void {
     const stepsBeforeEnd = weights.map((weight) => Math.round(1 - Math.log2(2 - weight)));
     assert.deepEqual(
       stepsBeforeEnd.sort((a, b) => a - b),
       range(96).map((at) => 1 + Math.floor(at / 8)),
     );
+  }
+
+  it('sees every sample of a WebDataset once, in the same step as on one rank @e2e', async () => {
+    assertOneVisitEach(await resizeAndCompare(await visitsInShards(), 1));
+  });
+
+  it('sees every sample of a WebDataset once after a checkpoint of version 0.3 @e2e', async () => {
+    const job = { ...patience, ...(await visitsInShards()), globalBatchSize: 8 };
+    await complete(rig, { ...job, worldSize: 1, steps: 4 });
+    downgrade(path.join(rig.directory, 'checkpoints', rig.checkpoints()[0]!));
+    const { workers } = await complete(rig, { ...job, worldSize: 3, attempt: 2, steps: 12 });
+    assert.match(workers[0]!.output, /resuming from the checkpoint of step 4/);
+    assertOneVisitEach(await weightsOf('job'));
   });
 
   it('has a standby pod that idles until it is deleted @e2e', async () => {

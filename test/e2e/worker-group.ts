@@ -26,6 +26,9 @@ export const small = { module: path.resolve(import.meta.dirname, 'programs/small
 /** A program that runs out of memory on the wasm engine. Its batch size is 4096. */
 export const large = { module: path.resolve(import.meta.dirname, 'programs/large.ts') };
 
+/** Timeouts that a busy machine does not reach, for tests that are not about them. */
+export const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
+
 export interface WorkerGroupOptions {
   worldSize?: number;
   processesPerWorker?: number;

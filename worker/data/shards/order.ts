@@ -49,7 +49,7 @@ const minStreams = 8;
 
 /**
  * The number of streams of a job: that of its state, or else enough for each of its ranks to have one of its own.
- * @param worldSize the job's full size, also if it starts with fewer ranks
+ * @param worldSize the job's full size, also if it starts with fewer ranks; for a state of 0.3, the ranks that saved it
  */
 export function streamCount(
   state: { samples?: number | undefined; dataStreams?: number | undefined },

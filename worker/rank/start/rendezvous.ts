@@ -36,7 +36,7 @@ import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
 import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
-import { resume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
+import { resume, trainingDigest, withDataStreams, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
 import type { Saver } from '../state/saver.ts';
 import type { ShardGroup } from '../state/shard-group.ts';
@@ -153,11 +153,12 @@ export async function rendezvous(
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   const { outcome, unusable, otherJob, resumedFrom } = newest;
+  const ordered = built.isDataSharded ? withDataStreams(newest) : newest;
   const {
     state: local,
     history,
     warnings: raised,
-  } = resume(context, newest, identityAt(newest.state), steps(newest.state));
+  } = resume(context, ordered, identityAt(newest.state), steps(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) context.log.warn(message);
