@@ -12,11 +12,11 @@ export function splitBatch(globalBatchSize: number, worldSize: number): { batchS
   return { batchSize, paddingSamples: batchSize * worldSize - globalBatchSize };
 }
 
-/** Says what share of the computation the padding wastes. Undefined if there is none. */
+/** Completes the sentence "padding …" with the share of the computation that it wastes. Undefined if there is none. */
 export function describePadding(globalBatchSize: number, worldSize: number): string | undefined {
   const { batchSize, paddingSamples } = splitBatch(globalBatchSize, worldSize);
   if (paddingSamples === 0) return undefined;
   const places = batchSize * worldSize;
   const percent = Number(((100 * paddingSamples) / places).toPrecision(2));
-  return `padding fills ${paddingSamples} of the ${places} places of a step, which wastes ${percent}% of the computation`;
+  return `fills ${paddingSamples} of the ${places} places of a step, which wastes ${percent}% of the computation`;
 }

@@ -43,6 +43,34 @@ describe('hayate validate', () => {
     assert.match(await outputOf({}), /a is valid; it was checked without Secret s3, which is not in these files\n$/);
     assert.match(await outputOf({ typo: 1 }), /not checked: it needs Secret s3.*\n {2}warning: without it: .*typo/);
   });
+
+  it('checks an elastic job at its smaller sizes @integration', async function () {
+    this.timeout(120_000);
+    const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
+    using _ = { [Symbol.dispose]: () => rmSync(directory, { recursive: true }) };
+    const outputOf = async (reduction: 'mean' | 'sum') => {
+      const program = `export default {
+        model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [1], units: 1 })] }),
+        loss: (tf, y, prediction) => tf.${reduction}(tf.square(prediction)),
+        optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+        data: () => ({ numSamples: 16, getItem: (index) => ({ x: Float32Array.of(index) }) }),
+      };`;
+      writeFileSync(join(directory, 'train.mjs'), program);
+      const training = { program: { module: './train.mjs' }, globalBatchSize: 8, steps: 1 };
+      const spec = { workers: { replicas: 4, minReplicas: 2 }, training };
+      const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'a' }, spec };
+      const manifests = readManifests([{ path: join(directory, 'job.json'), text: JSON.stringify(job) }], () => true);
+      let output = '';
+      const terminal = { write: (line: string) => void (output += line) } as Terminal;
+      assert.equal(await validate(manifests, terminal, new AbortController().signal), 0);
+      return output;
+    };
+    assert.match(await outputOf('mean'), /valid\n {2}warning: on 3 workers, .* padding fills 1 of the 9 places.*\n$/);
+    assert.match(
+      await outputOf('sum'),
+      /valid\n {2}warning: the job cannot run on 3 workers, .* no mean over samples.*\n$/,
+    );
+  });
 });
 
 describe('dryRunJob @integration', () => {

@@ -3,8 +3,10 @@ import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { ignoredSettings } from '@hayate/crds/warnings.ts';
+import { describePadding, splitBatch } from '@hayate/crds/world-size.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { dryRunJob } from './dry-run.ts';
+import { count } from './format.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
 
@@ -41,6 +43,7 @@ export async function validate(
           ...(sample === undefined ? [] : [`a sample, with its trained tokens in ⟦ ⟧: ${sample}`]),
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
+      if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
       warnings.push(...clusterWarnings(job), ...removedSettings(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
@@ -48,6 +51,35 @@ export async function validate(
     }
   }
   return status;
+}
+
+/**
+ * Checks an elastic job at two of its smaller sizes: the minimum, which needs the most memory, and the one with the
+ * most padding. The job stays valid if one fails, since the operator then skips that size.
+ */
+async function reducedSizeWarnings(
+  job: Manifest,
+  configuration: readonly Configuration[],
+  signal: AbortSignal,
+): Promise<string[]> {
+  const { workers, training } = trainingJobSpec.parse(job.object.spec);
+  const { replicas, minReplicas = replicas, processesPerWorker } = workers;
+  if (minReplicas === replicas) return [];
+  const sizes = Array.from({ length: replicas - minReplicas }, (_, at) => minReplicas + at);
+  const paddingAt = (size: number) => splitBatch(training.globalBatchSize, size * processesPerWorker).paddingSamples;
+  const mostPadded = sizes.reduce((most, size) => (paddingAt(size) > paddingAt(most) ? size : most));
+  const warnings: string[] = [];
+  for (const size of new Set([minReplicas, mostPadded])) {
+    const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas: size } };
+    const resized = { ...job, object: { ...job.object, spec } };
+    const tried = await dryRunJob(resized, configuration, { checksInputs: true }, signal);
+    const atSize = `on ${count(size, 'worker')}, which workers.minReplicas allows`;
+    const waste = describePadding(training.globalBatchSize, size * processesPerWorker);
+    if (!tried.ok)
+      warnings.push(`the job cannot run ${atSize}: ${tried.problem.replace(`${job.file}: ${job.name}: `, '')}`);
+    else if (waste !== undefined) warnings.push(`${atSize}, padding ${waste}`);
+  }
+  return warnings;
 }
 
 /** The pods of a local cluster share all files, and only a cluster knows its administrator's defaults. */

@@ -262,8 +262,8 @@ const plan = (changes: Partial<TrainingProgram>) =>
     { program: { ...plain, ...changes }, parameters: {}, batchSize, seed: 1, recycling: true },
     { bytesOf: outputBytes },
   );
-const warnings = async (changes: Partial<TrainingProgram>, worldSize = 2) =>
-  splitWarnings(await plan(changes), { batchSize, worldSize }).join('\n');
+const warnings = async (changes: Partial<TrainingProgram>, worldSize = 2, paddingSamples = 0) =>
+  splitWarnings(await plan(changes), { batchSize, globalBatchSize: batchSize * worldSize - paddingSamples }).join('\n');
 
 describe('splitWarnings', () => {
   it('names batch normalization and dropout only if the batch is split', async () => {
@@ -271,6 +271,10 @@ describe('splitWarnings', () => {
     assert.match(await warnings(everything), /^batch normalization .* 3 of the 6 samples.*\ndropout .*$/);
     const optimizer = () => ({ kind: 'sgd', learningRate: 1, gradientAccumulationSteps: 4 }) as const;
     assert.match(await warnings({ ...everything, optimizer }, 1), /3 of the 12 samples/);
+  });
+
+  it('does not count padding as samples', async () => {
+    assert.match(await warnings(everything, 3, 1), /3 of the 8 samples/);
   });
 
   const losses: readonly [string, LossFunction, RegExp][] = [

@@ -471,7 +471,7 @@ function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: numb
   const waste = describePadding(globalBatchSize, worldSize);
   return waste === undefined
     ? []
-    : [`${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize}`];
+    : [`padding ${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize}`];
 }
 
 /**
@@ -480,9 +480,9 @@ function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: numb
  */
 export function splitWarnings(
   { captured: graph, optimizer, validation }: Pick<CompiledTraining, 'captured' | 'optimizer' | 'validation'>,
-  { batchSize, worldSize }: { batchSize: number; worldSize: number },
+  { batchSize, globalBatchSize }: { batchSize: number; globalBatchSize: number },
 ): string[] {
-  const samples = batchSize * worldSize * (optimizer.gradientAccumulationSteps ?? 1);
+  const samples = globalBatchSize * (optimizer.gradientAccumulationSteps ?? 1);
   const warnings: string[] = [];
   const isOfLoss = hasNonlinearAggregate(graph);
   if (isOfLoss || (validation !== undefined && hasNonlinearAggregate(validation.evaluation.captured))) {

@@ -47,6 +47,10 @@ describe('predictionLines', () => {
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
   });
 
+  it('shows what the padding wastes', () => {
+    assert.match(text({ ...onCpu, globalBatchSize: 127 }), /^ {2}padding {3}fills 1 of the 128 places .* 0\.78% /m);
+  });
+
   it('counts frozen parameters separately', () => {
     assert.match(
       text({ ...onCpu, frozenParameters: 9000 }),

@@ -164,7 +164,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   }).finally(() => rank === 0 && Atomics.store(built, 0, id + 1));
   group.buckets = allBuckets(training);
   let measures: RankResult['measures'] = [];
-  const warnings = splitWarnings(training, { batchSize, worldSize });
+  const warnings = splitWarnings(training, { batchSize, globalBatchSize: job.samples / accumulation });
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
   const completions: string[] = [];
