@@ -3,6 +3,7 @@ import type { Context } from 'mocha';
 import { apply, client, install, kubectl, onNode, operatorNamespace, restrictedNamespace } from './kubernetes.ts';
 
 const untilMs = Number(process.env['HAYATE_TEST_UNTIL_MS']);
+const isStrict = process.env['HAYATE_TEST_STRICT'] === 'true';
 
 const diagnosticCommands = [
   'get trainingjobs --all-namespaces --output=wide',
@@ -43,7 +44,9 @@ export const mochaHooks = {
   },
   beforeEach(this: Context): void {
     if (Date.now() + this.timeout() < untilMs) return;
-    console.error(`skipped, since it may exceed the time budget: ${this.currentTest?.fullTitle()}`);
+    const problem = `it may exceed the time budget: ${this.currentTest?.fullTitle()}`;
+    if (isStrict) throw new Error(`a test cannot run, since ${problem}; raise --minutes`);
+    console.error(`skipped, since ${problem}`);
     this.skip();
   },
   async afterEach(this: Context): Promise<void> {

@@ -13,15 +13,17 @@ import { startRegistry } from './registry.ts';
 import { releaseLocally, type TestRelease } from './release.ts';
 import { UnavailableError, unmetRequirements } from './requirements.ts';
 
-const usage = `usage: npm run test:cluster -- [--minutes N] [--build-only] [--control-plane] [-- COMMAND...]
+const usage = `usage: npm run test:cluster -- [--minutes N] [--strict] [--build-only] [--control-plane] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
 Exits with 77 (skipped) if this machine cannot run a cluster.
   --build-only     only fills the caches: the binaries of the node, and the layers of the images
   --control-plane  starts no kubelet and builds no images; runs only the scheduling tests, on fake nodes
-  --minutes N      time budget; tests that may exceed it are reported as skipped`;
+  --minutes N      time budget; tests that may exceed it are reported as skipped
+  --strict         fails instead of skipping anything for lack of time`;
 
 const options = {
   minutes: { type: 'string', default: '600' },
+  strict: { type: 'boolean', default: false },
   'build-only': { type: 'boolean', default: false },
   'control-plane': { type: 'boolean', default: false },
   help: { type: 'boolean', default: false },
@@ -35,6 +37,11 @@ const testsIn = (directory: string) => [
 ];
 
 type Kind = 'node' | 'controlPlane';
+
+interface TimeBudget {
+  untilMs: number;
+  isStrict: boolean;
+}
 
 const buildBinaries = (signal: AbortSignal) => nodeBinaries(cacheDirectory('cluster'), signal, console.log);
 
@@ -56,16 +63,16 @@ async function main(argv: string[]): Promise<number> {
   const unmet = unmetRequirements(([program = '', ...args]) => spawnSync(program, args).status === 0);
   if (unmet.length > 0) return skipCommand(unmet.join('\n'));
 
-  const untilMs = Date.now() + Number(values.minutes) * 60_000;
+  const budget = { untilMs: Date.now() + Number(values.minutes) * 60_000, isStrict: values.strict };
   const kind = values['control-plane'] ? 'controlPlane' : 'node';
   try {
     if (values['build-only']) {
       using _release = await releaseFor(kind, await buildBinaries(new AbortController().signal));
       return 0;
     }
-    if (positionals.length > 0) return await runOnCluster(kind, positionals, untilMs);
-    const code = await runOnCluster('controlPlane', testsIn('scheduling'), untilMs);
-    return code !== 0 || kind === 'controlPlane' ? code : await runOnCluster('node', testsIn('.'), untilMs);
+    if (positionals.length > 0) return await runOnCluster(kind, positionals, budget);
+    const code = await runOnCluster('controlPlane', testsIn('scheduling'), budget);
+    return code !== 0 || kind === 'controlPlane' ? code : await runOnCluster('node', testsIn('.'), budget);
   } catch (error) {
     if (error instanceof UnavailableError) return skipCommand(error.message);
     throw error;
@@ -76,11 +83,16 @@ async function main(argv: string[]): Promise<number> {
  * Starts a cluster, runs a command against it, and resolves with the exit code.
  * @throws UnavailableError if this machine cannot run a cluster
  */
-async function runOnCluster(kind: Kind, command: readonly string[], untilMs: number): Promise<number> {
+async function runOnCluster(
+  kind: Kind,
+  command: readonly string[],
+  { untilMs, isStrict }: TimeBudget,
+): Promise<number> {
   const timeout = AbortSignal.timeout(Math.max(0, untilMs - Date.now()));
   const binaries = await buildBinaries(timeout).catch((error: unknown) => {
     if (!timeout.aborted) throw error;
-    throw new UnavailableError('Timed out while building Kubernetes. The next run resumes the build.');
+    const message = 'Timed out while building Kubernetes. The next run resumes the build.';
+    throw isStrict ? new Error(message) : new UnavailableError(message);
   });
   using release = await releaseFor(kind, binaries);
   if (kind === 'node') {
@@ -104,6 +116,7 @@ async function runOnCluster(kind: Kind, command: readonly string[], untilMs: num
         KUBECONFIG: path.join(node.files, 'kubeconfig'),
         HAYATE_TEST_NODE: String(node.pid),
         HAYATE_TEST_UNTIL_MS: String(untilMs),
+        HAYATE_TEST_STRICT: String(isStrict),
       },
     });
     const [code] = (await once(child, 'exit')) as [number | null];

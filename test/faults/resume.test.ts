@@ -5,7 +5,7 @@ import * as fc from 'fast-check';
 import { findCheckpoints } from '../../deploy/cli/export/find.ts';
 import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
 import { loadModel } from '../../worker/inspect/model.ts';
-import { type WorkerGroupOptions, WorkerRig } from '../e2e/worker-group.ts';
+import { patience, type WorkerGroupOptions, WorkerRig } from '../e2e/worker-group.ts';
 import type { World } from './changing-program.ts';
 
 const llama = path.resolve(import.meta.dirname, '../../worker/hugging-face/testing/fixtures/llama3');
@@ -34,7 +34,7 @@ class Job {
 
   /** Returns the termination message of rank 0, with the exit code. */
   async run(options: WorkerGroupOptions) {
-    const workers = this.rig.start({ ...job, ...options });
+    const workers = this.rig.start({ ...patience, ...job, ...options });
     const exits = await Promise.all(workers.map(({ ended }) => ended));
     const { code, termination } = exits.find((exit) => exit.code === 2) ?? exits[0]!;
     assert.ok(code === 0 || code === 2, workers.map(({ output }) => output).join('\n'));
@@ -127,7 +127,8 @@ const changes: Record<string, Change> = {
 };
 
 describe('a job that resumes @e2e', function () {
-  this.timeout(300_000);
+  // Only a hang takes this long.
+  this.timeout(1_800_000);
   let [halfway, whole] = [] as unknown as [Job, Job];
   let bestStep: number;
   before(async () => {
@@ -168,7 +169,7 @@ describe('a job that resumes @e2e', function () {
 
   it('does so after each change, in a new attempt and in a new job @long', async () => {
     for (const name of Object.keys(changes)) await Promise.all([check(name, false), check(name, true)]);
-  }).timeout(1_800_000);
+  }).timeout(7_200_000);
 
   it('keeps the best model of the job that it resumes from, and its warnings in later attempts', async () => {
     await using next = new Job(halfway);

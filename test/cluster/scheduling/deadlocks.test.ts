@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 
 describe('competing jobs on a real scheduler @long @linux', () => {
-  it('make progress within 30 s in 10 of 10 rounds', function () {
+  it('resolve their deadlocks in 10 of 10 rounds', function () {
     this.timeout(3_600_000);
     const mocha = ['npx', 'mocha', '--config', path.join(import.meta.dirname, 'mocha.json'), '--grep=deadlock'];
     const args = [path.join(import.meta.dirname, '../main.ts'), '--control-plane', '--', ...mocha, '--fail-zero'];

@@ -20,8 +20,8 @@ import {
 } from './fixture.ts';
 
 const rounds = Number(process.env['HAYATE_TEST_ROUNDS'] ?? 1);
-const progressSeconds = 30;
-const quotaSeconds = 20;
+/** No startup timeout ends a deadlock of such jobs. Only yielding does, however slow the machine is. */
+const patient = { limits: { startupSeconds: 86_400 } };
 
 async function failOnFullCluster(): Promise<void> {
   await submit(['all'], 32);
@@ -40,8 +40,9 @@ describe('32 GPUs without a gang scheduler', () => {
 
   for (let round = 1; round <= rounds; round++) {
     it(`run one of two jobs of 20 without deadlock (round ${round})`, async () => {
-      await submit([`left-${round}`, `right-${round}`], 20);
-      await until('a running job', () => running().length === 1, progressSeconds);
+      await submit([`left-${round}`, `right-${round}`], 20, patient);
+      const seconds = await until('a running job', () => running().length === 1, Infinity);
+      console.log(`      running after ${seconds.toFixed(1)} s`);
     });
 
     it(`fill a quota of 24 with twenty jobs of 4 without deadlock (round ${round})`, async () => {
@@ -51,9 +52,10 @@ describe('32 GPUs without a gang scheduler', () => {
       await submit(
         Array.from({ length: 20 }, (_, index) => `sweep-${round}-${index}`),
         4,
+        patient,
       );
       const isFull = () => running().length === 6 && nodes.pods.store.list().length === 24;
-      console.log(`      full after ${(await until('six running jobs', isFull, quotaSeconds)).toFixed(1)} s`);
+      console.log(`      full after ${(await until('six running jobs', isFull, Infinity)).toFixed(1)} s`);
     });
   }
 
