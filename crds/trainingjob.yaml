@@ -1025,7 +1025,7 @@ spec:
                       format: int32
                     resizes:
                       type: array
-                      description: The latest changes of the size, newest first.
+                      description: The latest changes of the size, newest first. If the job could not grow, from and to are equal.
                       maxItems: 10
                       items:
                         type: object
@@ -1074,10 +1074,14 @@ spec:
                             maxLength: 1024
                     nodeCapacity:
                       type: integer
-                      description: How many workers the nodes had room for when a queued job shrank. The job tries to grow if that rises.
+                      description: How many workers the nodes had room for, if the job has no standby pods. It tries to grow if that rises.
                       minimum: -2147483648
                       maximum: 2147483647
                       format: int32
+                    standbyReleaseTime:
+                      type: string
+                      description: When the job deleted its standby pods, because too few of them got a node for a larger size.
+                      format: date-time
                 goodput:
                   type: object
                   description: Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.

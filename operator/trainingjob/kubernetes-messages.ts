@@ -49,6 +49,11 @@ export function schedulingFailureOf({ status }: Pod): SchedulingFailure | undefi
   return parseSchedulingFailure(scheduled.message ?? '');
 }
 
+/** Whether a NotFound error is about the namespace, and not about the object or its CRD. */
+export function isNamespaceMissing(message: string): boolean {
+  return message.startsWith('namespaces ');
+}
+
 export function isQuotaExceeded(message: string): boolean {
   return message.includes('exceeded quota');
 }

@@ -36,6 +36,17 @@ describe('planJob: scheduling and eviction', () => {
     assert.equal(cluster.status.attempt, 1);
   });
 
+  it('reports scheduling gates only once they have lasted', () => {
+    const cluster = startedCluster();
+    const gated = { reason: 'SchedulingGated', message: 'blocked due to non-empty scheduling gates' } as const;
+    for (const name of cluster.podNames) cluster.schedule(name, gated);
+    cluster.reconcile();
+    assert.deepEqual([cluster.condition('Running'), cluster.plan()?.requeueAfterMs], ['False Starting', 10 * second]);
+    cluster.nowMs += 10 * second;
+    cluster.reconcile();
+    assert.match(messageOf(cluster, 'Running'), /SchedulingGated/);
+  });
+
   it('starts the startup timeout when the last worker is scheduled', () => {
     const cluster = startedCluster();
     cluster.schedule('vgg-w0-a1');

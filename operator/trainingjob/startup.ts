@@ -16,7 +16,7 @@ export interface Member {
 /** State of an attempt that is not training yet. */
 export type Startup =
   /** No pod is scheduled yet, so no timeout applies. */
-  | { kind: 'queued'; condition: DesiredCondition }
+  | { kind: 'queued'; condition: DesiredCondition; leftMs?: number | undefined }
   /** At least one pod is scheduled. Check again after `leftMs`. */
   | { kind: 'starting'; condition: DesiredCondition; leftMs: number }
   /** Only some workers were scheduled within the timeout. */
@@ -31,6 +31,8 @@ const minImagePullSeconds = 300;
 
 /** Volumes usually mount within this time. After it, the job's condition reports the pending volumes. */
 const mountingMs = 10_000;
+/** Kueue gates every new pod for a moment. After this time, the job's condition reports the gates. */
+const gatedMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
@@ -47,15 +49,17 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
   const mounting = checkVolumes(observed, members);
   const compilation = compilationOf(observed);
-  const condition = mounting?.condition ?? startingCondition(observed.status, size, members, compilation);
-  if (times.length === 0) return { kind: 'queued', condition };
+  const gating = checkGates(observed, members);
+  const condition = mounting?.condition ?? startingCondition(observed.status, size, gating.reportable, compilation);
+  if (times.length === 0) return { kind: 'queued', condition, leftMs: gating.leftMs };
   const allScheduled = times.length === size;
   const progressMs = Math.max(
     ...[compilation, preparationOf(observed)].map((each) => (each ? Date.parse(each.time) : 0)),
   );
   const sinceMs = allScheduled ? Math.max(...times, progressMs) : Math.min(...times);
   const leftMs = observed.timeLeft(allScheduled ? 'startup' : 'scheduling', limitMs, sinceMs);
-  if (leftMs > 0) return { kind: 'starting', condition, leftMs: Math.min(leftMs, mounting?.leftMs ?? leftMs) };
+  const recheckMs = Math.min(leftMs, mounting?.leftMs ?? Infinity, gating.leftMs ?? Infinity);
+  if (leftMs > 0) return { kind: 'starting', condition, leftMs: recheckMs };
   if (allScheduled) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
   const seconds = job.spec.limits.startupSeconds;
   const blocked = conditionOf(observed.status, 'Running');
@@ -95,6 +99,18 @@ export function scheduledMs({ metadata, spec, status }: Pod): number | undefined
   if (!hasNode) return undefined;
   const known = [condition?.lastTransitionTime, status?.startTime, metadata.creationTimestamp];
   return known.map((time) => Date.parse(time ?? '')).find((ms) => !Number.isNaN(ms));
+}
+
+/** Leaves out the workers with scheduling gates until the first of them has had these for {@link gatedMs}. */
+function checkGates(
+  observed: Observed,
+  members: readonly Member[],
+): { reportable: readonly Member[]; leftMs?: number } {
+  const isGated = ({ pod }: Member) => pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated');
+  const first = members.find(isGated);
+  if (first === undefined) return { reportable: members };
+  const leftMs = observed.timeLeft('gates', gatedMs, Date.parse(first.pod.metadata.creationTimestamp ?? ''));
+  return leftMs > 0 ? { reportable: members.filter((member) => !isGated(member)), leftMs } : { reportable: members };
 }
 
 /** For a worker with pending volumes, returns the condition to report, or the time until it should be reported. */

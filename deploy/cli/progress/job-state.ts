@@ -109,7 +109,11 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     events.push({ event: 'failure', job: state.name, ...details });
   }
   const resizes = status.elastic?.resizes ?? [];
-  const printed = resizes.findIndex((resize) => isDeepStrictEqual(resize, before.lastResize));
+  const { lastResize } = before;
+  // The operator replaces the entry of a growth that did not get its workers.
+  const printed = resizes.findIndex(
+    (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
+  );
   for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
     events.push({ event: 'resize', job: state.name, from, to, message });
   if (resizes[0] !== undefined) state.lastResize = resizes[0];

@@ -22,4 +22,12 @@ describe('the size of a followed job', () => {
       'sft: resizing from 3 to 4 workers: it is back',
     ]);
   });
+
+  it('is corrected if a growth did not get its workers', () => {
+    const growing = observeJob(initialState(job()), job(growth, shrink));
+    const refused = { ...growth, to: 3, message: 'there is no quota' };
+    assert.deepEqual(linesOf(observeJob(growing.state, job(refused, shrink))), [
+      'sft: staying at 3 workers: there is no quota',
+    ]);
+  });
 });

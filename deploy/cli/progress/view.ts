@@ -1,3 +1,4 @@
+import { describeResize } from '@hayate/crds/elastic.ts';
 import {
   describeStartup,
   describeTransfer,
@@ -150,7 +151,7 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
     case 'failure':
       return isRepeated(event, state) ? [] : failureLines(event);
     case 'resize':
-      return [`${event.job}: resizing from ${event.from} to ${count(event.to, 'worker')}: ${event.message}`];
+      return [`${event.job}: ${describeResize(event)}`];
     case 'output':
       return [event.text];
     case 'data':

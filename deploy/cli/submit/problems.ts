@@ -1,6 +1,7 @@
 import type { Phase } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
+import { isNamespaceMissing, isQuotaExceeded } from '@hayate/operator/trainingjob/kubernetes-messages.ts';
 import { CommandError } from '../command-error.ts';
 import { isFinished } from '../progress/job-state.ts';
 
@@ -32,11 +33,10 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
     case 401:
       return `the cluster of context ${context} rejected your credentials, which are invalid or expired; log in again`;
     case 403:
-      if (/exceeded quota/.test(detail))
-        return `${kind} ${name} exceeds the quota of namespace ${namespace}: ${detail}`;
+      if (isQuotaExceeded(detail)) return `${kind} ${name} exceeds the quota of namespace ${namespace}: ${detail}`;
       return `permission denied in namespace ${namespace}: ${detail}. Ask for the role "edit" there, or choose another namespace with --namespace`;
     case 404:
-      return detail.startsWith('namespaces ')
+      return isNamespaceMissing(detail)
         ? `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`
         : `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:

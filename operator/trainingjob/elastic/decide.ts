@@ -13,8 +13,11 @@ export interface SizeFacts {
   spare?: number | undefined;
   /** How long a shortage lasts before the job shrinks, and the shortest wait before it grows. */
   patienceMs: number;
+  /** How long a job may hold nodes on which it cannot train, while an autoscaler may be adding the others. */
+  holdMs: number;
   /** How long the current attempt took to start, which is the price of a resize. */
   startupMs: number;
+  /** Growths of the last hours, including those that did not get their workers. */
   recentGrowths: number;
   /** Attempts that have ended with an eviction or a lost node. */
   recentDisruptions: number;
@@ -24,23 +27,36 @@ export interface SizeFacts {
 const minPatienceMs = 5000;
 
 /** The job changes to the size `to` once it has been in the state for `afterMs`. */
-export type SizeDecision =
-  | { state: 'Steady' }
-  | { state: 'Excluded' | 'Admitted' | 'Short' | 'Spare'; to: number; afterMs: number };
+export interface SizeChange {
+  state: 'Excluded' | 'Admitted' | 'Short' | 'Spare';
+  to: number;
+  afterMs: number;
+}
+
+/** A `Stranded` job has standby pods that are too few for any larger size. It deletes them after `afterMs`. */
+export type SizeDecision = SizeChange | { state: 'Stranded'; afterMs: number } | { state: 'Steady' };
 
 export function decideSize(facts: SizeFacts): SizeDecision {
-  const { replicas, sizes, admitted, placed, spare = 0, patienceMs, startupMs, recentGrowths } = facts;
+  const { replicas, sizes, admitted, placed, spare = 0 } = facts;
   const largestUpTo = (limit: number) => sizes.findLast((size) => size <= limit);
-  const change = (state: Exclude<SizeDecision['state'], 'Steady'>, to = replicas, afterMs = 0): SizeDecision =>
-    to === replicas ? { state: 'Steady' } : { state, to, afterMs };
+  const change = (state: SizeChange['state'], to: number | undefined, afterMs = 0): SizeDecision =>
+    to === undefined || to === replicas ? { state: 'Steady' } : { state, to, afterMs };
 
   if (!sizes.includes(replicas)) return change('Excluded', largestUpTo(replicas) ?? sizes[0]);
   if (admitted !== undefined) return change('Admitted', largestUpTo(admitted));
-  if (placed !== undefined) {
-    // Each further disruption halves the wait. Otherwise the job would keep waiting for a node that flaps quickly.
-    const shortenedMs = patienceMs / 2 ** Math.max(0, facts.recentDisruptions - 1);
-    return change('Short', largestUpTo(placed), Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs)));
-  }
-  // Each recent growth doubles the wait, so a flapping node takes an ever smaller share of the training time.
-  return change('Spare', largestUpTo(replicas + spare), Math.max(patienceMs, startupMs) * 2 ** recentGrowths);
+  if (placed !== undefined) return change('Short', largestUpTo(placed), shrinkDelayMs(facts));
+  const reachable = largestUpTo(replicas + spare);
+  if (spare > 0 && reachable === replicas) return { state: 'Stranded', afterMs: facts.holdMs };
+  return change('Spare', reachable, growthDelayMs(facts));
+}
+
+/** Each further disruption halves the delay. Otherwise the job would keep waiting for a node that flaps quickly. */
+function shrinkDelayMs({ patienceMs, recentDisruptions }: SizeFacts): number {
+  const shortenedMs = patienceMs / 2 ** Math.max(0, recentDisruptions - 1);
+  return Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs));
+}
+
+/** Each recent growth doubles the delay, so a flapping node takes an ever smaller share of the training time. */
+function growthDelayMs({ patienceMs, startupMs, recentGrowths }: SizeFacts): number {
+  return Math.max(patienceMs, startupMs) * 2 ** recentGrowths;
 }

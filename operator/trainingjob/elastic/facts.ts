@@ -1,6 +1,6 @@
 /** Reads what `decideSize` needs from the observed state of an elastic job. */
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
-import type { Failure } from '@hayate/crds/trainingjob.ts';
+import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
@@ -26,62 +26,89 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
   const { status, nowMs } = observed;
   const { replicas, minReplicas = replicas } = job.spec.workers;
   const { resizes = [], excluded } = status.elastic ?? {};
+  const isWithin = (windowMs: number, time: string) => nowMs - Date.parse(time) < windowMs;
+  const growths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
   const readyMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  // A partially scheduled job releases its nodes after this time, so it has to shrink before.
+  const holdMs = job.spec.limits.startupSeconds * 1000;
   return {
     replicas,
     sizes: usableSizes(minReplicas, job.maxReplicas ?? replicas, excluded),
     admitted,
     placed: placedWorkers(observed, replicas),
-    spare: canGrow(observed) ? spareWorkers(observed, job) : 0,
-    // A partially scheduled job releases its nodes after startupSeconds.
-    patienceMs: Math.min(maxPatienceMs, job.spec.limits.startupSeconds * 500),
+    spare: canGrow(status) ? spareWorkers(observed, job) : 0,
+    patienceMs: Math.min(maxPatienceMs, holdMs / 2),
+    holdMs,
     startupMs: readyMs - Date.parse(status.attemptStartTime ?? '') || 0,
-    recentGrowths: resizes.filter(({ from, to, time }) => to > from && nowMs - Date.parse(time) < growthWindowMs)
-      .length,
-    recentDisruptions: disruptions.filter(({ time }) => nowMs - Date.parse(time) < disruptionWindowMs).length,
+    recentGrowths: growths.filter(({ time }) => isWithin(growthWindowMs, time)).length,
+    recentDisruptions: disruptions.filter(({ time }) => isWithin(disruptionWindowMs, time)).length,
   };
+}
+
+/** Whether Kueue manages the job, admitted or not. */
+export function isQueued(status: TrainingJobStatus): boolean {
+  return conditionOf(status, 'Admitted') !== undefined;
+}
+
+/** Whether the checkpoints are lost with the pod of rank 0, which every resize deletes. */
+export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
+  return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
 /** Undefined unless each of the other workers is unschedulable, or refused by a ResourceQuota. */
 function placedWorkers({ status, pods, nodes, nowMs }: Observed, size: number): number | undefined {
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
   const isLost = (pod: Pod) => isOnLostNode(pod) || lossOf(nodes, pod.spec.nodeName) !== undefined;
-  const isVacating = (pod: Pod) => Date.parse(pod.metadata.deletionTimestamp ?? '') > nowMs && !isLost(pod);
-  if (pods.some(isVacating)) return undefined;
+  const willFreeItsNode = (pod: Pod) => Date.parse(pod.metadata.deletionTimestamp ?? '') > nowMs && !isLost(pod);
+  if (pods.some(willFreeItsNode)) return undefined;
+
   const members = pods.filter((pod) => isMember(pod, status, size) && isActive(pod));
-  if (members.length < size && conditionOf(status, 'Running')?.reason !== 'QuotaExceeded') return undefined;
+  const isCreatingPods = members.length < size && conditionOf(status, 'Running')?.reason !== 'QuotaExceeded';
+  if (isCreatingPods) return undefined;
+
+  // A rank 0 that has survived with the only checkpoints keeps waiting for the other workers.
+  const isSurvivingRank0 = (pod: Pod) => indexOf(pod) === 0 && attemptOf(pod) !== status.attempt && !isLost(pod);
+  if (hasEphemeralCheckpoints(status) && members.some(isSurvivingRank0)) return undefined;
+
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
-  // A resize replaces all pods, so a rank 0 that has survived with the only checkpoints keeps waiting for the others.
-  const hasSurvived = (pod: Pod) => indexOf(pod) === 0 && attemptOf(pod) !== status.attempt && !isLost(pod);
-  if (conditionOf(status, 'CheckpointsPersistent')?.status === 'False' && members.some(hasSurvived)) return undefined;
-  const lacksNode = (pod: Pod) => {
-    const failure = schedulingFailureOf(pod);
-    // A smaller job would need the same volume for its rank 0.
-    if (failure === undefined || (failure.blamesVolume && indexOf(pod) === 0)) return false;
-    // If Kueue has pinned a pod, it also decides on the next size.
-    return !(isTrue(status, 'Admitted') && pod.spec.nodeSelector?.[hostnameLabel]);
-  };
   const placed = members.filter((pod) => !pending.includes(pod) && !isLost(pod)).length;
-  return pending.every(lacksNode) && placed < size ? placed : undefined;
+  const isShort = placed < size && pending.every((pod) => isReasonToShrink(pod, status));
+  return isShort ? placed : undefined;
 }
 
-/** Growing restarts all workers from the checkpoint that they save, which is pointless after the last step. */
-export function canGrow({ status }: Observed): boolean {
-  const { workers, progress } = status;
-  const isFinishing = Boolean(workers?.succeeded) || (progress !== undefined && progress.step >= progress.totalSteps);
-  return isTrue(status, 'Running') && !isFinishing && conditionOf(status, 'CheckpointsPersistent')?.status !== 'False';
+/** Whether a pending pod is unschedulable, and the job could run without it. */
+function isReasonToShrink(pod: Pod, status: TrainingJobStatus): boolean {
+  const failure = schedulingFailureOf(pod);
+  if (failure === undefined) return false;
+  // A smaller job would need the same volume for its rank 0.
+  if (failure.blamesVolume && indexOf(pod) === 0) return false;
+  // Kueue decides on the next size of a job whose pods it pins to nodes.
+  const isPinnedByKueue = isTrue(status, 'Admitted') && Boolean(pod.spec.nodeSelector?.[hostnameLabel]);
+  return !isPinnedByKueue;
+}
+
+/** The last step is done, though the job may still validate and export its model. */
+export function isFinishing({ workers, progress }: TrainingJobStatus): boolean {
+  return Boolean(workers?.succeeded) || (progress !== undefined && progress.step >= progress.totalSteps);
+}
+
+/** Growing restarts all workers from the checkpoint that they save. */
+export function canGrow(status: TrainingJobStatus): boolean {
+  return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
 function spareWorkers(observed: Observed, job: Job): number {
   const { status, standby, nodes } = observed;
-  if (!isTrue(status, 'Admitted'))
-    return standby.filter(
-      (pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOf(nodes, pod.spec.nodeName),
-    ).length;
   // A queued job may have no pod beyond its admission. It asks for its full size, and Kueue answers with what is free.
-  const hasNewNodes = (nodeCapacityOf(observed) ?? 0) > (status.elastic?.nodeCapacity ?? Infinity);
-  return hasNewNodes ? (job.maxReplicas ?? 0) : 0;
+  if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? (job.maxReplicas ?? 0) : 0;
+  const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOf(nodes, pod.spec.nodeName);
+  return standby.filter(holdsNode).length;
+}
+
+/** Whether the nodes have room for more workers than `status.elastic.nodeCapacity` has recorded. */
+export function hasNewNodes(observed: Observed): boolean {
+  return (nodeCapacityOf(observed) ?? 0) > (observed.status.elastic?.nodeCapacity ?? Infinity);
 }
 
 /** How many of the job's workers would fit on the nodes that are up, if those were empty. */

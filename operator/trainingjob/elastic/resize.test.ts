@@ -15,6 +15,8 @@ const tickSeconds = 20;
 class Pool extends SimulatedCluster {
   readonly #nodes = new Store<Node>();
   trainedSeconds = 0;
+  /** The pods that Kueue admits, if the job is queued. */
+  quota = 4;
   /** Called for a worker that is about to start. It may fail it instead. */
   onStart = (name: string) => this.run(name);
 
@@ -33,7 +35,7 @@ class Pool extends SimulatedCluster {
 
   advance(seconds: number): void {
     for (let second = 0; second < seconds; second += tickSeconds, this.nowMs += 1000 * tickSeconds) {
-      if (this.kueue?.workload) this.kueue.admit();
+      if (this.kueue?.workload) this.kueue.admit(this.quota);
       for (let round = 0; round < 4; round++) this.reconcileOnce();
       for (const { metadata } of this.pods.list()) if (metadata.deletionTimestamp) this.remove(metadata.name);
       for (const name of this.podNames) if (this.pod(name).spec.nodeName === undefined) this.#place(name);
@@ -48,6 +50,17 @@ class Pool extends SimulatedCluster {
     this.pod(name).spec.nodeName = node.metadata.name;
     this.schedule(name);
     this.onStart(name);
+  }
+
+  /** Fails every worker of an attempt with 3 workers. */
+  failAtThree(reason: string, exitCode: number): void {
+    const message = JSON.stringify({ class: 'any', reason, rank: 0, message: 'it does not work' });
+    this.onStart = (name) =>
+      this.status.workers?.desired === 3 ? this.terminate(name, exitCode, { message }) : this.run(name);
+  }
+
+  get outlook(): string {
+    return conditionOf(this.status, 'ReducedSize')!.message;
   }
 
   get sizes(): number[] {
@@ -137,17 +150,56 @@ describe('an elastic job', () => {
   ] as const) {
     it(`does not try a size twice after ${reason}, and says so`, () => {
       const pool = new Pool(3);
-      const message = JSON.stringify({ class: 'any', reason, rank: 0, message: 'it does not work' });
-      pool.onStart = (name) =>
-        pool.status.workers?.desired === 3 ? pool.terminate(name, exitCode, { message }) : pool.run(name);
+      pool.failAtThree(reason, exitCode);
       pool.advance(600);
       assert.deepEqual([pool.sizes, pool.status.restarts?.counted], [sizes, 0]);
-      assert.match(
-        conditionOf(pool.status, 'ReducedSize')!.message,
-        /3 (or fewer )?workers, and will not try that again/,
-      );
+      assert.match(pool.outlook, /3 (or fewer )?workers, and will not try that again/);
     });
   }
+
+  it('frees a GPU that is too little for a larger size, and tries again later or with a new node', () => {
+    const pool = new Pool(3);
+    pool.failAtThree('UnevenBatch', exitCodes.configuration);
+    pool.advance(600);
+    assert.deepEqual([pool.sizes, pool.podNames.length], [[3, 2], 4]);
+    const { attempt } = pool.status;
+    pool.advance(600);
+    assert.deepEqual([pool.podNames.length, pool.status.attempt], [2, attempt]);
+    assert.match(pool.outlook, /has deleted its standby pods, .* after an hour, or when a node is added/);
+    pool.advance(3600);
+    assert.equal(pool.podNames.length, 4);
+    pool.advance(1000);
+    assert.equal(pool.podNames.length, 2);
+    pool.setNode(3, true);
+    pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3, 2, 4], 'Running']);
+  });
+
+  it('has no standby pod after its last step, and promises no growth once it has finished', () => {
+    const pool = new Pool(3);
+    pool.advance(200);
+    const [standby, first, ...others] = pool.podNames;
+    pool.terminate(first!, 0);
+    pool.advance(40);
+    assert.ok(!pool.podNames.includes(standby!));
+    for (const name of others) pool.terminate(name, 0);
+    pool.advance(20);
+    assert.deepEqual([pool.status.phase, pool.outlook], ['Succeeded', 'the job ended with 3 of its 4 workers']);
+  });
+
+  it('says that it starts again from step 0 if it shrinks without persistent checkpoints', () => {
+    for (const checkpoint of [{}, { volumeClaimName: 'saved' }]) {
+      const pool = new Pool(4, { checkpoint });
+      pool.advance(60);
+      pool.report = { job: { uid: 'job-1', attempt: 1 }, step: 5, totalSteps: 9, engine: 'wasm' };
+      pool.advance(60);
+      pool.setNode(1, false);
+      pool.advance(2400);
+      assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
+      const saysSo = pool.status.elastic!.resizes[0]!.message.startsWith('training starts again from step 0');
+      assert.equal(saysSo, !('volumeClaimName' in checkpoint));
+    }
+  });
 
   it('does not grow if that would lose its checkpoints', () => {
     const pool = new Pool(3, { checkpoint: {} });
@@ -155,7 +207,7 @@ describe('an elastic job', () => {
     pool.setNode(3, true);
     pool.advance(400);
     assert.deepEqual([pool.sizes, pool.podNames.length], [[3], 3]);
-    assert.match(conditionOf(pool.status, 'ReducedSize')!.message, /does not grow/);
+    assert.match(pool.outlook, /does not grow/);
   });
 
   it('has no pods while it is suspended, and then tries its full size', () => {
@@ -178,6 +230,34 @@ describe('an elastic job', () => {
       [pool.sizes, pool.status.phase, kueue.workload.status?.reclaimablePods],
       [[3, 4], 'Running', undefined],
     );
+  });
+
+  it('records no growth if a new node brings no quota, and asks only once', () => {
+    const pool = new Pool(4, { scheduling: { queueName: 'gpus' } });
+    pool.kueue = new SimulatedKueue();
+    pool.quota = 3;
+    pool.advance(240);
+    assert.match(pool.outlook, /when a node is added, but not when quota becomes free; .* suspend and resume it/);
+    pool.setNode(4, true);
+    pool.advance(1200);
+    assert.deepEqual([pool.sizes, pool.status.phase, pool.status.attempt], [[3, 3], 'Running', 2]);
+    assert.partialDeepStrictEqual(pool.status.elastic!.resizes[0], { from: 3, to: 3 });
+
+    pool.quota = 4;
+    for (const suspend of [true, false]) {
+      pool.edit({ suspend });
+      pool.advance(100);
+    }
+    assert.equal(pool.status.workers?.summary, '4/4');
+  });
+
+  it('does not promise to notice new nodes in a queue if the operator may not list them', () => {
+    const pool = new Pool(4, { scheduling: { queueName: 'gpus' } });
+    pool.nodes = { ...pool.nodes!, availability: 'forbidden' };
+    pool.kueue = new SimulatedKueue();
+    pool.quota = 3;
+    pool.advance(100);
+    assert.match(pool.outlook, /only at its next admission, because the operator may not list nodes/);
   });
 
   it('ends at the largest size that its nodes allow, whatever they did before', () => {

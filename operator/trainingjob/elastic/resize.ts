@@ -1,41 +1,44 @@
-/** Applies the decisions of decide.ts to the plan of an elastic job, and reports them. */
-import { type ElasticStatus, type ExcludedSize, maxElasticEntries } from '@hayate/crds/elastic.ts';
+/** Applies the decisions of decide.ts to the plan of an elastic job. */
+import { describeResize, type ElasticStatus, maxElasticEntries, type Resize } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import {
-  conditionOf,
-  hasGivenUp,
-  isBetweenAttempts,
-  isFinished,
-  isTrue,
-  normal,
-  warning,
-  withConditions,
-} from '../conditions.ts';
+import { conditionOf, hasGivenUp, isBetweenAttempts, isFinished, isTrue, normal, warning } from '../conditions.ts';
 import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
-import { decideSize, type SizeDecision } from './decide.ts';
-import { exclusionAfter, nodeCapacityOf, sizeFacts } from './facts.ts';
+import { decideSize, type SizeChange } from './decide.ts';
+import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
+import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
+import { releaseStandbyPods, withStandbyPause } from './standby.ts';
 
 /**
  * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.
  * @param admitted the number of pods in an admission of Kueue that the job has not used yet
  */
 export function withElasticSize(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
-  if (job.maxReplicas === undefined || job.spec.suspend) return atFullSize(observed, job, plan);
-  const current = withExclusion(observed, job, plan);
-  const hasEnded = isFinished(plan.status) || (isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status));
+  const isElastic = job.maxReplicas !== undefined && !job.spec.suspend;
+  const next = isElastic ? atNextSize(observed, job, plan, admitted) : atFullSize(observed, job, plan);
+  return isFinished(next.status) ? withFinalSize(observed, job, next) : next;
+}
+
+function atNextSize(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
+  const report = (next: Plan) => withSizeReported(observed, job, next);
+  const afterExclusion = withNewExclusion(observed, job, plan);
+  const current = afterExclusion ?? observed;
   const decision = decideSize(sizeFacts(current, job, admitted));
+  const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
   // A job that would release its pods, because it cannot get them all, continues on them instead.
-  if (hasEnded && decision.state === 'Short' && hasGivenUp(plan.status))
-    return reported(observed, job, resize(current, job, decision));
-  if (hasEnded && current === observed) return plan;
-  if (decision.state === 'Steady') return reported(observed, job, plan);
-  const leftMs = observed.timeLeft(`${decision.state} ${decision.to}`, decision.afterMs);
-  if (leftMs > 0) return waking(reported(observed, job, plan), leftMs);
-  return reported(observed, job, resize(current, job, decision));
+  if (endsAttempt && hasGivenUp(plan.status) && decision.state === 'Short')
+    return report(resize(current, job, decision));
+  // Any other end comes first, unless the size has caused it.
+  if ((endsAttempt || isFinished(plan.status)) && afterExclusion === undefined) return plan;
+
+  if (decision.state === 'Steady') return report(withStandbyPause(observed, plan));
+  const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
+  const leftMs = observed.timeLeft(timer, decision.afterMs);
+  if (leftMs > 0) return waking(report(plan), leftMs);
+  return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(current, job, decision));
 }
 
 /** Whether the job is about to train on the pods that it has, so that it need not yield them. */
@@ -48,43 +51,54 @@ export function isShrinking(observed: Observed): boolean {
 function atFullSize(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined || isFinished(plan.status)) return plan;
+  const from = elastic.replicas;
   const to = job.maxReplicas ?? job.spec.workers.replicas;
-  const { resizes } = withResize(observed, elastic, elastic.replicas, to, 'the job was suspended');
-  return reported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
+  const entry = { time: timestamp(observed.nowMs), from, to, message: 'the job was suspended' };
+  const resizes = from === to ? elastic.resizes : [entry, ...elastic.resizes].slice(0, maxElasticEntries);
+  return withSizeReported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
 }
 
-/** Excludes a reduced size if `plan` reacts to a failure that the size has caused, instead of counting that failure. */
-function withExclusion(observed: Observed, job: Job, { status: planned }: Plan): Observed {
+/**
+ * If `plan` reacts to a failure that a reduced size has caused, returns the state in which that size is excluded. The
+ * failure is then recorded, but not counted.
+ */
+function withNewExclusion(observed: Observed, job: Job, { status: planned }: Plan): Observed | undefined {
   const { status } = observed;
   const { replicas } = job.spec.workers;
   const { failures = [] } = planned;
-  const isNew = failures[0] !== undefined && failures[0].attempt === status.attempt && !isBetweenAttempts(status);
-  const exclusion = isNew && replicas !== job.maxReplicas ? exclusionAfter(failures[0]!, replicas) : undefined;
-  if (exclusion === undefined || conditionOf(planned, 'Failed')?.reason === 'FailurePolicy') return observed;
+  const [latest] = failures;
+  if (latest === undefined || latest.attempt !== status.attempt || isBetweenAttempts(status)) return undefined;
+  if (replicas === job.maxReplicas || conditionOf(planned, 'Failed')?.reason === 'FailurePolicy') return undefined;
+  const exclusion = exclusionAfter(latest, replicas);
+  if (exclusion === undefined) return undefined;
   const excluded = [exclusion, ...(status.elastic?.excluded ?? [])].slice(0, maxElasticEntries);
-  return {
-    ...observed,
-    status: { ...status, failures, elastic: { resizes: [], ...status.elastic, replicas, excluded } },
-  };
+  const elastic = { resizes: [], ...status.elastic, replicas, excluded };
+  return { ...observed, status: { ...status, failures, elastic } };
 }
 
 /** Ends the attempt, whose workers save a checkpoint when their pods are deleted. This is not a restart. */
-function resize(observed: Observed, job: Job, decision: Exclude<SizeDecision, { state: 'Steady' }>): Plan {
-  const { status } = observed;
-  const { state, to } = decision;
-  const from = job.spec.workers.replicas;
+function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
+  const { status, nowMs } = observed;
+  const losesSteps = hasEphemeralCheckpoints(status) && (status.progress?.step ?? 0) > 0;
   const cause = causeOf(state, status);
-  const { nodeCapacity: _outdated, ...kept } = status.elastic ?? { replicas: from, resizes: [] };
-  const elastic = withResize(observed, kept, from, to, cause);
-  const message = `resizing from ${from} to ${to} workers: ${cause}`;
-  const events = [state === 'Excluded' ? warning('SizeExcluded', message) : normal('Resized', message)];
+  const reasons = losesSteps ? `${stepsLost}; ${cause}` : cause;
+  const resizes = recorded(status, { time: timestamp(nowMs), from: job.spec.workers.replicas, to, message: reasons });
+  const { excluded } = status.elastic ?? {};
+  const elastic: ElasticStatus = { replicas: to, resizes, ...(excluded && { excluded }) };
+
+  const message = describeResize(resizes[0]!);
+  const eventOf = state === 'Excluded' || losesSteps ? warning : normal;
+  const events = [eventOf(state === 'Excluded' ? 'SizeExcluded' : 'Resized', message)];
   if (isBetweenAttempts(status)) return { actions: [], status: { ...status, elastic }, events };
   const ended = restartUncounted(observed, job, 'Resized', message).status;
   const restarts = { counted: 0, ...status.restarts, nextTime: ended.restarts!.nextTime! };
   return { actions: [], status: { ...ended, restarts, elastic }, events };
 }
 
-function causeOf(state: Exclude<SizeDecision['state'], 'Steady'>, status: TrainingJobStatus): string {
+const stepsLost =
+  'training starts again from step 0, because the checkpoints were in the pod of rank 0 (set checkpoint.volumeClaimName)';
+
+function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string {
   switch (state) {
     case 'Excluded':
       return describeExclusion(status.elastic!.excluded![0]!);
@@ -94,60 +108,25 @@ function causeOf(state: Exclude<SizeDecision['state'], 'Steady'>, status: Traini
       return `the other workers cannot be placed (${conditionOf(status, 'Running')?.message})`;
     case 'Spare':
       return isTrue(status, 'Admitted')
-        ? 'nodes were added, so the job asks Kueue again'
+        ? 'nodes were added, so the job asks Kueue for its full size, and may get less'
         : 'more workers can be scheduled';
   }
 }
 
-function describeExclusion({ replicas, andFewer, message }: ExcludedSize): string {
-  return andFewer
-    ? `the job does not fit in the memory of ${replicas} or fewer workers, and will not try that again (${message})`
-    : `the job cannot run on ${replicas} workers, and will not try that again (${message})`;
+/**
+ * Adds an entry to the job's resizes. A growth after which the job has not trained is corrected instead, so that the
+ * list shows no size that the job never had: 3 → 4 and 4 → 3 become 3 → 3.
+ */
+function recorded(status: TrainingJobStatus, entry: Resize): Resize[] {
+  const resizes = status.elastic?.resizes ?? [];
+  const [latest, ...earlier] = resizes;
+  const isCorrection = latest !== undefined && latest.to > latest.from && !hasTrainedSince(status, latest.time);
+  const from = isCorrection ? latest.from : entry.from;
+  const added = { ...entry, from, message: entry.message.slice(0, 1024) };
+  return [added, ...(isCorrection ? earlier : resizes)].slice(0, maxElasticEntries);
 }
 
-function withResize(
-  { nowMs }: Observed,
-  elastic: ElasticStatus,
-  from: number,
-  to: number,
-  cause: string,
-): ElasticStatus {
-  if (from === to) return elastic;
-  const entry = { time: timestamp(nowMs), from, to, message: cause.slice(0, 1024) };
-  return { ...elastic, replicas: to, resizes: [entry, ...elastic.resizes].slice(0, maxElasticEntries) };
-}
-
-/** Shows the size against the full one, and records what a queued job compares the nodes with. */
-function reported(observed: Observed, job: Job, plan: Plan): Plan {
-  const { elastic, workers } = plan.status;
-  if (elastic === undefined) return plan;
-  const max = job.maxReplicas ?? job.spec.workers.replicas;
-  const isReduced = elastic.replicas < max;
-  const isQueued = conditionOf(observed.status, 'Admitted') !== undefined;
-  const capacity = isReduced && isQueued ? nodeCapacityOf(observed) : undefined;
-  const nodeCapacity = capacity === undefined ? undefined : Math.min(capacity, elastic.nodeCapacity ?? capacity);
-  const status = {
-    ...plan.status,
-    ...(workers && { workers: { ...workers, summary: `${workers.ready}/${max}` } }),
-    elastic: { ...elastic, ...(nodeCapacity !== undefined && { nodeCapacity }) },
-  };
-  const size = isReduced
-    ? `${elastic.replicas} of its ${max} workers, and ${growthOutlook(status, isQueued)}`
-    : 'its full size';
-  const message = [`the job has ${size}`, ...(elastic.excluded ?? []).map(describeExclusion)].join('; ');
-  const condition = {
-    type: 'ReducedSize',
-    status: isReduced,
-    reason: isReduced ? 'Resized' : 'FullSize',
-    message,
-  } as const;
-  return { ...plan, status: withConditions(status, job.generation, observed.nowMs, [condition]) };
-}
-
-function growthOutlook(status: TrainingJobStatus, isQueued: boolean): string {
-  if (conditionOf(status, 'CheckpointsPersistent')?.status === 'False')
-    return 'does not grow, because its checkpoints would be lost with its pods; set checkpoint.volumeClaimName';
-  return isQueued
-    ? 'grows when nodes are added or at its next admission, but not when quota becomes free'
-    : 'grows when its standby pods are scheduled';
+function hasTrainedSince(status: TrainingJobStatus, time: string): boolean {
+  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  return isTrue(status, 'Running') || stoppedMs > Date.parse(time);
 }

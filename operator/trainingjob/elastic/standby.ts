@@ -3,9 +3,10 @@
  * and only idles, so the scheduler says when the job can grow, and an autoscaler adds the node.
  */
 import { standbyVariable } from '@hayate/crds/elastic.ts';
+import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
-import { conditionOf, isFinished } from '../conditions.ts';
+import { isFinished, normal } from '../conditions.ts';
 import { type Action, type Plan, waking } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
@@ -14,16 +15,17 @@ import { lossOf } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
-import { canGrow } from './facts.ts';
+import { canGrow, hasNewNodes, isFinishing, isQueued } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 /** A standby pod that has failed is replaced after this time, since its node may reject the next one too. */
 const retryMs = 60_000;
+/** How long a job goes without standby pods after it has released them, unless nodes are added. */
+const pauseMs = 3_600_000;
 
 /** Adds the creation of the standby pods to the plan of a running attempt. */
 export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
-  if (!wantsStandbyPods(observed, job) || !canGrow(observed) || !canGrow({ ...observed, status: plan.status }))
-    return plan;
+  if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
   const { replicas } = job.spec.workers;
   const existing = new Set(observed.standby.map(({ metadata }) => metadata.name));
   const pods = Array.from({ length: job.maxReplicas! - replicas }, (_, at) =>
@@ -56,10 +58,30 @@ export function withoutStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   return delaysMs.reduce(waking, { ...plan, actions: [...removal.actions, ...plan.actions] });
 }
 
+/**
+ * Begins a pause without standby pods, which frees their GPUs for other workloads. The pending ones are deleted too,
+ * since they would take those GPUs at once.
+ */
+export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
+  const elastic = { ...plan.status.elastic!, standbyReleaseTime: timestamp(nowMs) };
+  const message = 'deleting the standby pods, because those that have a node are too few for a larger size';
+  return { ...plan, status: { ...plan.status, elastic }, events: [...plan.events, normal('StandbyReleased', message)] };
+}
+
+/** Ends that pause when it is due. */
+export function withStandbyPause(observed: Observed, plan: Plan): Plan {
+  if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
+  const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
+  const leftMs = observed.timeLeft('standby pause', pauseMs, Date.parse(standbyReleaseTime));
+  if (leftMs > 0 && !hasNewNodes(observed)) return waking(plan, leftMs);
+  return { ...plan, status: { ...plan.status, elastic } };
+}
+
 /** A queued job may have no pod beyond its admission. */
 function wantsStandbyPods({ status }: Observed, { spec, maxReplicas }: Job): boolean {
-  const isQueued = conditionOf(status, 'Admitted') !== undefined;
-  return maxReplicas !== undefined && !isQueued && !isFinished(status) && !spec.suspend;
+  const isPaused = status.elastic?.standbyReleaseTime !== undefined;
+  const hasStepsLeft = !isFinished(status) && !isFinishing(status) && !spec.suspend;
+  return maxReplicas !== undefined && hasStepsLeft && !isQueued(status) && !isPaused;
 }
 
 function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {

@@ -43,9 +43,20 @@ function running(spec?: object) {
 const messageOf = ({ status }: SimulatedCluster) => status.conditions!.find(({ type }) => type === 'Admitted')!.message;
 
 describe('a job in a Kueue queue', () => {
+  it('gives advice about Kueue only once that has not answered for a while', () => {
+    const { cluster } = queued();
+    assert.match(messageOf(cluster), /Kueue has not evaluated it yet$/);
+    assert.equal(cluster.plan()?.requeueAfterMs, 10_000);
+    cluster.nowMs += 10_000;
+    cluster.reconcile();
+    assert.match(messageOf(cluster), /check that Kueue is running$/);
+  });
+
   it('has no pods and uses none of its deadline until it is admitted', () => {
     const { cluster, kueue, settle } = queued({ scheduling: { queueName: 'gpus' }, activeDeadlineSeconds: 10 });
-    cluster.nowMs += 60_000;
+    cluster.nowMs += 10_000;
+    cluster.reconcile();
+    cluster.nowMs += 50_000;
     assert.deepEqual([cluster.reconcileOnce(), cluster.status.phase, cluster.podNames], [0, 'Queued', []]);
     kueue.admit();
     settle();

@@ -53,6 +53,8 @@ const defaultQueue = 'default';
 const avoidanceRecheckMs = 60_000;
 /** How long a job that cannot start lets other jobs pass, unless `limits.startupSeconds` is shorter. */
 const backoffMs = 60_000;
+/** A running Kueue evaluates a new Workload within this time. */
+const evaluationMs = 10_000;
 
 /** What the planner knows about a job that Kueue manages. */
 interface Queueing {
@@ -136,22 +138,27 @@ export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   return withAdmitted(observed, adding({ ...plan, ...removal }, hold), false, problem);
 }
 
+/** The LocalQueue that the job asks for. Undefined if it runs without Kueue. */
 function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Workload | undefined, hasPods: boolean) {
   const { queueName } = job.spec.scheduling ?? {};
   const label = kueueLabel(job, 'queue-name');
   // The job's own label takes precedence over the administrator's default.
-  const named = queueName === observed.status.defaults?.queueName ? (label ?? queueName) : (queueName ?? label);
+  const isFromDefaults = queueName === observed.status.defaults?.queueName;
+  const named = isFromDefaults ? (label ?? queueName) : (queueName ?? label);
   if (named !== undefined) return named;
-  const admitted = conditionOf(observed.status, 'Admitted');
+
   // A job leaves Kueue only through a suspension, not because a label is removed or Kueue cannot be read.
-  const isBound = admitted !== undefined && admitted.reason !== 'Suspended' && !job.spec.suspend;
-  if (workload !== undefined && (hasPods || isBound || workload.spec.queueName === defaultQueue))
-    return workload.spec.queueName;
-  if (isBound && [kueue.workloads, kueue.localQueues].some(({ availability }) => availability !== 'served'))
-    return defaultQueue;
+  const admitted = conditionOf(observed.status, 'Admitted');
+  const staysInKueue = admitted !== undefined && admitted.reason !== 'Suspended' && !job.spec.suspend;
+  const currentQueue = workload?.spec.queueName;
+  if (currentQueue !== undefined && (hasPods || staysInKueue || currentQueue === defaultQueue)) return currentQueue;
+  const isKueueReadable = [kueue.workloads, kueue.localQueues].every(({ availability }) => availability === 'served');
+  if (staysInKueue && !isKueueReadable) return defaultQueue;
+
   // A job that started before the default queue was created keeps its pods.
   if (hasPods && admitted === undefined) return undefined;
-  return kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) && defaultQueue;
+  const hasDefaultQueue = kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) !== undefined;
+  return hasDefaultQueue ? defaultQueue : undefined;
 }
 
 /** A job that has started changes its queue only through a suspension, a waiting one only to an existing queue. */
@@ -208,7 +215,7 @@ function admissionProblem(queueing: Queueing): Problem | undefined {
   }
   if (trueCondition(workload, 'Admitted')) return undefined;
   const causes = [
-    pendingCause(workload),
+    pendingCause(queueing, workload),
     ...(queueing.avoided.length > 0 ? [`it avoids ${queueing.avoided.join(', ')} after repeated faults`] : []),
     ...(eviction && eviction.reason !== 'Stopped' ? [`it was evicted (${describeEviction(eviction)})`] : []),
   ];
@@ -228,10 +235,18 @@ function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | und
   return { reason: 'QueueNotFound', message };
 }
 
-function pendingCause(workload: Workload): string {
+/** The time until a Workload that Kueue has not evaluated is a cause for concern. Zero for any other. */
+function evaluationLeftMs({ observed, workload }: Queueing): number {
+  if (workload === undefined || workloadCondition(workload, 'QuotaReserved') !== undefined) return 0;
+  return observed.timeLeft('evaluation', evaluationMs, Date.parse(workload.metadata.creationTimestamp ?? ''));
+}
+
+function pendingCause(queueing: Queueing, workload: Workload): string {
   const reservation = workloadCondition(workload, 'QuotaReserved');
-  if (reservation === undefined)
-    return 'Kueue has not evaluated it yet; if no other Workload is ahead of it, check that Kueue is running';
+  if (reservation === undefined) {
+    const advice = '; if no other Workload is ahead of it, check that Kueue is running';
+    return `Kueue has not evaluated it yet${evaluationLeftMs(queueing) > 0 ? '' : advice}`;
+  }
   const checks = (workload.status?.admissionChecks ?? []).filter(({ state }) => state !== 'Ready');
   const causes = checks.map(({ name, state, message }) => `admission check ${name} is ${state}: ${message}`);
   return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
@@ -304,8 +319,8 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   ]);
   const recheck = avoided.length > 0 && { requeueAfterMs: avoidanceRecheckMs };
   const plan = withAdmitted(observed, { ...recheck, ...removal, status: next, events: [] }, false, problem);
-  const leftMs = backoffLeftMs(queueing);
-  return leftMs > 0 ? waking(plan, leftMs) : plan;
+  const delaysMs = [backoffLeftMs(queueing), evaluationLeftMs(queueing)].filter((ms) => ms > 0);
+  return delaysMs.reduce(waking, plan);
 }
 
 /** The time for which a Workload that could not start stays on hold. It counts from the release of the quota. */
@@ -321,9 +336,8 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
 function holdOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
   const isBackingOff = backoffLeftMs(queueing) > 0;
-  return (
-    queueing.outdated ?? (isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined)
-  );
+  if (queueing.outdated !== undefined) return queueing.outdated;
+  return isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined;
 }
 
 /** The operator cannot see the Workload, which is no reason to stop the workers that Kueue has admitted. */
@@ -373,8 +387,8 @@ function creation(queueing: Queueing): Action[] {
 }
 
 /**
- * Pod sets can change only without quota. Without a hold, Kueue may admit the Workload again at any moment, so their
- * patch directly follows the release. If Kueue is faster, the job has still kept its place.
+ * Pod sets can change only without quota. Kueue may admit a Workload that is not on hold at any moment, so the patch of
+ * the pod sets directly follows the release. If Kueue is faster, the patch fails, and the job runs with the old ones.
  */
 function releaseQuota(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
   const followUp = hold === undefined ? specPatch(queueing, workload) : undefined;
@@ -386,7 +400,8 @@ function updateInQueue(queueing: Queueing, workload: Workload, hold: string | un
   const holdChange = patchStatus(workload, release(workload, hold, queueing.observed.nowMs));
   if (hold !== undefined && holdChange.length > 0) return holdChange;
   const change = specPatch(queueing, workload);
-  return change ? [patch(workload, change)] : (updatePolicy(queueing) ?? holdChange);
+  if (change !== undefined) return [patch(workload, change)];
+  return updatePolicy(queueing) ?? holdChange;
 }
 
 /** Undefined if the Workload has the job's current queue and pod sets. */

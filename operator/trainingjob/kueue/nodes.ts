@@ -30,52 +30,12 @@ interface Step {
   note?: string;
 }
 
-/** Adjusts `plan`, which assumes that the job can run wherever Kueue has admitted it. */
-export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
-  if (hasGivenUp(observed.status))
-    return { plan: withoutNextAttempt(observed, plan), update: returnAdmission(observed, workload) };
-  if (hasOutgrown(observed, job, workload)) {
-    const update = evict(workload, 'Resized', 'the job asks for more pods', observed.nowMs);
-    return { plan: withoutNextAttempt(observed, plan), update };
-  }
-  const assigned = assignedHostnames(workload);
-  if (assigned === undefined) return { plan: giveUpIfUnschedulable(observed, job, plan) };
-  const { status, pods, nowMs } = observed;
-  const isBetween = isBetweenAttempts(status);
-  const avoidance = nodesToAvoid(job, status, nowMs);
-  const avoided = avoidance?.names ?? [];
-  const excluded = avoidance?.required ? avoided : nodesWithRecurringFaults(status, nowMs);
-  const mustLeave = (hostname: string) => isBetween && excluded.includes(nodeNameOf(observed, hostname));
-  const isOwnRequest = (hostname: string) => avoided.includes(nodeNameOf(observed, hostname));
-
-  // Kueue uses server-side apply, which does not remove the entries of other writers.
-  const listed = (workload.status?.unhealthyNodes ?? []).map(({ name }) => name);
-  const unhealthy = listed.filter((each) => assigned.includes(each) && (mustLeave(each) || !isOwnRequest(each)));
-  const update = unhealthy.length < listed.length ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
-
-  // Kueue replaces one node at a time.
-  const hostname = unhealthy[0] ?? assigned.find(mustLeave);
-  if (hostname !== undefined && isBetween) {
-    const request = unhealthy.length === 0 ? replaceNode(workload, hostname, nowMs) : update;
-    const isTimed = listed.length > 0 && mustLeave(hostname);
-    return awaitReplacement(observed, job, workload, plan, { node: nodeNameOf(observed, hostname), request, isTimed });
-  }
-
-  // Kueue has given the place of these pods to others.
-  const moved = pods.filter((pod) => isActive(pod) && pinnedHostname(pod) && !assigned.includes(pinnedHostname(pod)));
-  if (moved.length > 0 && unhealthy.length === 0)
-    return {
-      plan: { ...withoutNextAttempt(observed, plan), actions: removePods(observed, job, moved).actions },
-      update,
-    };
-  return { plan: isBetween ? plan : failIfUnschedulable(observed, job, plan), update };
-}
-
-/** The name of the node with this hostname label, or the label if the node is unknown. */
-function nodeNameOf({ nodes }: Observed, hostname: string): string {
-  if (nodes?.get(`/${hostname}`)?.metadata.labels?.[hostnameLabel] === hostname) return hostname;
-  return nodes?.list().find(({ metadata }) => metadata.labels?.[hostnameLabel] === hostname)?.metadata.name ?? hostname;
-}
+/** Whether the job can run where Kueue has admitted it. The design note has a table of these states. */
+type Placement =
+  | { state: 'GivenUp' | 'Outgrown' | 'Unpinned' }
+  | { state: 'Replacing'; replacement: Replacement }
+  | { state: 'Moved'; pods: Pod[]; cleanup: object | undefined }
+  | { state: 'Pinned'; cleanup: object | undefined };
 
 interface Replacement {
   node: string;
@@ -85,27 +45,105 @@ interface Replacement {
   isTimed: boolean;
 }
 
-/** Delays the next attempt until Kueue has a replacement. Without one, the job uses the node or queues again. */
+/** Adjusts `plan`, which assumes that the job can run wherever Kueue has admitted it. */
+export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
+  const placement = placementOf(observed, job, workload);
+  const waiting = withoutNextAttempt(observed, plan);
+  switch (placement.state) {
+    case 'GivenUp':
+      return { plan: waiting, update: returnAdmission(observed, workload) };
+    case 'Outgrown':
+      return { plan: waiting, update: evict(workload, 'Resized', 'the job asks for more pods', observed.nowMs) };
+    case 'Unpinned':
+      return { plan: giveUpIfUnschedulable(observed, job, plan) };
+    case 'Replacing':
+      return awaitReplacement(observed, job, workload, waiting, placement.replacement);
+    case 'Moved': {
+      const { actions } = removePods(observed, job, placement.pods);
+      return { plan: { ...waiting, actions }, update: placement.cleanup };
+    }
+    case 'Pinned':
+      return { plan: failIfUnschedulable(observed, job, plan), update: placement.cleanup };
+  }
+}
+
+function placementOf(observed: Observed, job: Job, workload: Workload): Placement {
+  const { status, pods, nowMs } = observed;
+  if (hasGivenUp(status)) return { state: 'GivenUp' };
+  if (hasOutgrown(observed, job, workload)) return { state: 'Outgrown' };
+  const assigned = assignedHostnames(workload);
+  if (assigned === undefined) return { state: 'Unpinned' };
+
+  const toLeave = hostnamesToLeave(observed, job, assigned);
+  const listed = (workload.status?.unhealthyNodes ?? []).map(({ name }) => name);
+  const avoidedNodes = nodesToAvoid(job, status, nowMs)?.names ?? [];
+  // An avoided node is on the list at the job's own request, and any other at that of Kueue's node controller.
+  const isWithdrawn = (hostname: string) =>
+    avoidedNodes.includes(nodeNameOf(observed, hostname)) && !toLeave.includes(hostname);
+  const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
+  // Kueue uses server-side apply, which does not remove the entries of other writers.
+  const hasStaleEntries = unhealthy.length < listed.length;
+  const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
+
+  // Kueue replaces one node at a time.
+  const hostname = unhealthy[0] ?? toLeave[0];
+  if (hostname !== undefined && isBetweenAttempts(status)) {
+    const request = unhealthy.includes(hostname) ? cleanup : replaceNode(workload, hostname, nowMs);
+    const isTimed = listed.length > 0 && toLeave.includes(hostname);
+    return { state: 'Replacing', replacement: { node: nodeNameOf(observed, hostname), request, isTimed } };
+  }
+
+  const isOutsideAssignment = (pod: Pod) => pinnedHostname(pod) !== '' && !assigned.includes(pinnedHostname(pod));
+  const moved = pods.filter((pod) => isActive(pod) && isOutsideAssignment(pod));
+  if (moved.length > 0 && unhealthy.length === 0) return { state: 'Moved', pods: moved, cleanup };
+  return { state: 'Pinned', cleanup };
+}
+
+/** The assigned nodes that the next attempt must not use. A running attempt stays where it is. */
+function hostnamesToLeave(observed: Observed, job: Job, assigned: readonly string[]): string[] {
+  const { status, nowMs } = observed;
+  if (!isBetweenAttempts(status)) return [];
+  const avoidance = nodesToAvoid(job, status, nowMs);
+  const forbiddenNodes = avoidance?.required ? avoidance.names : nodesWithRecurringFaults(status, nowMs);
+  return assigned.filter((hostname) => forbiddenNodes.includes(nodeNameOf(observed, hostname)));
+}
+
+/** The name of the node with this hostname label, or the label if the node is unknown. */
+function nodeNameOf({ nodes }: Observed, hostname: string): string {
+  if (nodes?.get(`/${hostname}`)?.metadata.labels?.[hostnameLabel] === hostname) return hostname;
+  return nodes?.list().find(({ metadata }) => metadata.labels?.[hostnameLabel] === hostname)?.metadata.name ?? hostname;
+}
+
+/**
+ * Delays the next attempt until Kueue has a replacement. Without one, the job uses the node again, or, if its faults
+ * recur, gives back its admission.
+ */
 function awaitReplacement(
   observed: Observed,
   job: Job,
   workload: Workload,
-  plan: Plan,
-  replacement: Replacement,
+  waiting: Plan,
+  { node, request, isTimed }: Replacement,
 ): Step {
-  const { node, request, isTimed } = replacement;
   const { status, nowMs } = observed;
   const note = `; Kueue is replacing node ${node}`;
-  const timeLeft = (name: string, ms: number) => (isTimed ? observed.timeLeft(name, ms) : ms);
-  // The search begins with Kueue's first answer, so that an outage does not use up its time.
-  const unanswered = pendingRequest(workload);
-  const searchMs = unanswered === 'first' ? 0 : timeLeft('replacement', replacementMs);
-  const leftMs = unanswered ? timeLeft('answer', job.spec.limits.startupSeconds * 1000) : searchMs;
-  const waiting = withoutNextAttempt(observed, plan);
+  const leftMs = replacementLeftMs(observed, job, workload, isTimed);
   if (leftMs > 0) return { plan: waking(waiting, leftMs), update: request, note };
-  if (!nodesWithRecurringFaults(status, nowMs).includes(node))
-    return { plan: allowAvoidedNodes(observed, job, [node]) };
+  const hasRecurringFaults = nodesWithRecurringFaults(status, nowMs).includes(node);
+  if (!hasRecurringFaults) return { plan: allowAvoidedNodes(observed, job, [node]) };
   return { plan: waiting, update: evict(workload, 'NodeFailures', `node ${node} was not replaced`, nowMs), note };
+}
+
+/** Kueue has `limits.startupSeconds` to answer a request, and {@link replacementMs} to choose another node. */
+function replacementLeftMs({ timeLeft }: Observed, job: Job, workload: Workload, isTimed: boolean): number {
+  const answerMs = job.spec.limits.startupSeconds * 1000;
+  const unanswered = pendingRequest(workload);
+  if (!isTimed) return unanswered === undefined ? replacementMs : answerMs;
+  // The search begins with the first answer, so that an outage of Kueue does not use up its time.
+  if (unanswered === 'first') return timeLeft('answer', answerMs);
+  // The timer of the search keeps running during further requests.
+  const searchLeftMs = timeLeft('replacement', replacementMs);
+  return unanswered === 'further' ? timeLeft('answer', answerMs) : searchLeftMs;
 }
 
 /** If Kueue has evicted the job for lack of a replacement, the next admission may include the avoided nodes. */
@@ -129,6 +167,7 @@ const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? 
 
 /** Blames the node that cannot take the pod that Kueue has pinned to it, so that the next attempt gets another. */
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
+  if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
   // Replacing one node costs less than giving back the admission, so it also comes first when the time is up.
   const isOverdue = hasGivenUp(plan.status);

@@ -212,7 +212,10 @@ export class SimulatedCluster {
         this.podGroups.put(action.podGroup);
         break;
       case 'createWorkload':
-        this.kueue!.workloads.store.put(action.workload);
+        this.kueue!.workloads.store.put({
+          ...action.workload,
+          metadata: { ...action.workload.metadata, creationTimestamp: new Date(this.nowMs).toISOString() },
+        });
         break;
       case 'patchWorkload':
         this.kueue!.write(action.patch, action.next);

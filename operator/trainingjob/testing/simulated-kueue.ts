@@ -54,11 +54,14 @@ export class SimulatedKueue implements KueueCaches {
     });
   }
 
-  /** Has no effect on a Workload that Kueue would not admit. */
-  admit(): void {
+  /**
+   * Has no effect on a Workload that Kueue would not admit.
+   * @param count the pods of a partial admission
+   */
+  admit(count?: number): void {
     const isOnHold = workloadCondition(this.workload, 'QuotaReserved')?.reason === 'OnHold';
     if (hasQuota(this.workload) || isOnHold || this.workload.spec.active === false) return;
-    const admission = { clusterQueue: 'gpus', podSetAssignments: [{ flavors: { cpu: 'spot' } }] };
+    const admission = { clusterQueue: 'gpus', podSetAssignments: [{ count, flavors: { cpu: 'spot' } }] };
     this.patch({ status: { admission, conditions: [condition('QuotaReserved'), condition('Admitted')] } });
   }
 

@@ -1,5 +1,7 @@
 /** Scenarios of busy-queue-suite.ts in which nodes leave, return or cannot take a job. */
 import assert from 'node:assert/strict';
+import { setTimeout } from 'node:timers/promises';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { podResource } from '@hayate/operator/kube/core.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
@@ -29,6 +31,27 @@ const untilSize = (tenant: Tenant, summary: string) =>
     `${summary} workers`,
     () => tenant.status().phase === 'Running' && tenant.status().workers?.summary === summary,
   );
+
+/** Creates the claim `zonal`, whose volume only the nodes of the tenant's own pool can reach. */
+async function createZonalClaim({ name }: Tenant): Promise<void> {
+  const volume = { accessModes: ['ReadWriteMany'], storageClassName: '' };
+  const storage = { storage: '1Gi' };
+  const inZone = { nodeSelectorTerms: [{ matchExpressions: [{ key: 'pool', operator: 'In', values: [name] }] }] };
+  await apply(
+    {
+      apiVersion: 'v1',
+      kind: 'PersistentVolume',
+      metadata: { name },
+      spec: { ...volume, capacity: storage, local: { path: '/zonal' }, nodeAffinity: { required: inZone } },
+    },
+    {
+      apiVersion: 'v1',
+      kind: 'PersistentVolumeClaim',
+      metadata: { name: 'zonal', namespace: name, annotations: { 'pv.kubernetes.io/bind-completed': 'yes' } },
+      spec: { ...volume, volumeName: name, resources: { requests: storage } },
+    },
+  );
+}
 
 const shrinksAndGrows =
   (mode: 'unqueued' | 'queued' | 'topology'): Scenario =>
@@ -91,6 +114,77 @@ export const changingNodes: Record<string, Scenario> = {
     };
   },
 
+  async 'stays at its size if a new node brings no quota, and gets new quota when it is resumed'(tenant) {
+    await tenant.create({ nodes: 3, quota: 24 });
+    await tenant.submit('old', 8, elasticJob(tenant));
+    await untilSize(tenant, '3/4');
+    return async () => {
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await tenant.untilRunning('old', tenant.status().attempt);
+      const changes = tenant.status().elastic?.resizes.map(({ from, to }) => `${from} to ${to}`);
+      assert.deepEqual(changes, ['3 to 3', '4 to 3']);
+
+      const raise = [{ op: 'replace', path: '/spec/resourceGroups/0/flavors/0/resources/0/nominalQuota', value: 32 }];
+      await kubectl('patch', 'clusterqueue', tenant.name, '--type=json', `--patch=${JSON.stringify(raise)}`);
+      await tenant.edit('old', { spec: { suspend: true } });
+      await tenant.until('the suspension', () => tenant.status().phase === 'Suspended' && tenant.pods().length === 0);
+      await tenant.edit('old', { spec: { suspend: false } });
+      await untilSize(tenant, '4/4');
+    };
+  },
+
+  async 'shrinks to the nodes that reach its volume'(tenant) {
+    await tenant.create({ nodes: 3, quota: 32 });
+    await createZonalClaim(tenant);
+    await apply(nodes.manifest(`fake-${tenant.name}-away`, { pool: `${tenant.name}-away` }));
+    const inPools = { key: 'pool', operator: 'In', values: [tenant.name, `${tenant.name}-away`] };
+    const required = { nodeSelectorTerms: [{ matchExpressions: [inPools] }] };
+    const spec = {
+      affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } },
+      volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'zonal' } }],
+      containers: [{ name: 'worker', volumeMounts: [{ name: 'data', mountPath: '/data' }] }],
+    };
+    const job = elasticJob(tenant);
+    return async () => {
+      await tenant.submit('old', 8, { ...job, workers: { ...job.workers, template: { spec } } }, unqueued);
+      await untilSize(tenant, '3/4');
+      assert.match(tenant.status().elastic!.resizes[0]!.message, /PersistentVolumeClaim zonal/);
+    };
+  },
+
+  async 'does not shrink while its rank 0 has the only checkpoints'(tenant) {
+    await tenant.create({ nodes: 4, quota: 32 });
+    await tenant.submit('old', 8, { ...elasticJob(tenant), checkpoint: {}, limits: {} }, unqueued);
+    await untilSize(tenant, '4/4');
+    const rank0 = tenant.worker(0).metadata.uid;
+    return async () => {
+      await kubectl('delete', 'node', tenant.worker(1).spec.nodeName!);
+      await tenant.until('an unschedulable pod', () => /Unschedulable/.test(tenant.message('Running')));
+      // Any other elastic job shrinks after a minute.
+      await setTimeout(65_000);
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await untilSize(tenant, '4/4');
+      assert.deepEqual([tenant.worker(0).metadata.uid, tenant.status().elastic], [rank0, undefined]);
+    };
+  },
+
+  async 'frees the node of a standby pod that is too little for a larger size'(tenant) {
+    await tenant.create({ nodes: 3, quota: 32 });
+    await tenant.submit('old', 8, elasticJob(tenant), unqueued);
+    await untilSize(tenant, '3/4');
+    const message = JSON.stringify({ class: 'configuration', reason: 'UnevenBatch', rank: 0, message: 'no mean' });
+    const failed = { ...vanished, state: { terminated: { exitCode: exitCodes.configuration, message } } };
+    const status = { phase: 'Failed', containerStatuses: [failed] };
+    return async () => {
+      await client.patchStatus(podResource, tenant.name, tenant.worker(0).metadata.name, { status });
+      await untilSize(tenant, '2/4');
+      await tenant.until('the release', () => tenant.status().elastic?.standbyReleaseTime !== undefined);
+      await tenant.until('the removal of the standby pods', () => tenant.pods().length === 2);
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await untilSize(tenant, '4/4');
+    };
+  },
+
   async 'leaves a faulty node whose name is not its hostname label'(tenant) {
     await tenant.create({ nodes: 0, quota: 16, hasTopology: true });
     const hostnames = [0, 1, 2].map((index) => `fake-${tenant.name}-${index}`);
@@ -124,25 +218,11 @@ export const changingNodes: Record<string, Scenario> = {
     const away = `${name}-away`;
     const flavors = [name, away].map((flavor) => ({ name: flavor, resources: [{ name: gpu, nominalQuota: 16 }] }));
     await tenant.create({ nodes: 2, quota: 16, spec: { resourceGroups: [{ coveredResources: [gpu], flavors }] } });
-    const volume = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
-    const storage = { storage: '1Gi' };
-    const inZone = { nodeSelectorTerms: [{ matchExpressions: [{ key: 'pool', operator: 'In', values: [name] }] }] };
     await apply(
       { apiVersion, kind: 'ResourceFlavor', metadata: { name: away }, spec: { nodeLabels: { pool: away } } },
       ...[0, 1].map((index) => nodes.manifest(`fake-${away}-${index}`, { pool: away })),
-      {
-        apiVersion: 'v1',
-        kind: 'PersistentVolume',
-        metadata: { name },
-        spec: { ...volume, capacity: storage, local: { path: '/zonal' }, nodeAffinity: { required: inZone } },
-      },
-      {
-        apiVersion: 'v1',
-        kind: 'PersistentVolumeClaim',
-        metadata: { name: 'zonal', namespace: name, annotations: { 'pv.kubernetes.io/bind-completed': 'yes' } },
-        spec: { ...volume, volumeName: name, resources: { requests: storage } },
-      },
     );
+    await createZonalClaim(tenant);
     await tenant.submit('other');
     await tenant.untilRunning('other');
     await tenant.submit('old', 8, { checkpoint: { volumeClaimName: 'zonal' }, limits: { startupSeconds: 10 } });

@@ -1,0 +1,71 @@
+/** Shows the size of an elastic job in its status, and what it takes for the job to grow. */
+import type { ExcludedSize } from '@hayate/crds/elastic.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { withConditions } from '../conditions.ts';
+import type { Plan } from '../decision.ts';
+import type { Job } from '../desired/labels.ts';
+import type { Observed } from '../observe.ts';
+import { hasEphemeralCheckpoints, isQueued, nodeCapacityOf } from './facts.ts';
+
+const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
+
+/** Shows the size against the full one. A job without standby pods also records the capacity that it has to exceed. */
+export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
+  const { elastic, workers } = plan.status;
+  if (elastic === undefined) return plan;
+  const fullSize = fullSizeOf(job);
+  const isReduced = elastic.replicas < fullSize;
+  const watchesNodes = isReduced && (isQueued(observed.status) || elastic.standbyReleaseTime !== undefined);
+  const capacity = watchesNodes ? nodeCapacityOf(observed) : undefined;
+  const lowest = capacity === undefined ? {} : { nodeCapacity: Math.min(capacity, elastic.nodeCapacity ?? capacity) };
+  const status = {
+    ...plan.status,
+    ...(workers && { workers: { ...workers, summary: `${workers.ready}/${fullSize}` } }),
+    elastic: { ...elastic, ...lowest },
+  };
+  const size = isReduced
+    ? `${elastic.replicas} of its ${fullSize} workers, and ${growthOutlook(observed, status)}`
+    : 'its full size';
+  const message = [`the job has ${size}`, ...(elastic.excluded ?? []).map(describeExclusion)].join('; ');
+  return withSizeCondition(observed, job, { ...plan, status }, message);
+}
+
+/** A finished job no longer grows. */
+export function withFinalSize(observed: Observed, job: Job, plan: Plan): Plan {
+  const { elastic } = plan.status;
+  if (elastic === undefined) return plan;
+  return withSizeCondition(
+    observed,
+    job,
+    plan,
+    `the job ended with ${elastic.replicas} of its ${fullSizeOf(job)} workers`,
+  );
+}
+
+function withSizeCondition({ nowMs }: Observed, job: Job, plan: Plan, message: string): Plan {
+  const isReduced = plan.status.elastic!.replicas < fullSizeOf(job);
+  const reason = isReduced ? 'Resized' : 'FullSize';
+  const condition = { type: 'ReducedSize', status: isReduced, reason, message } as const;
+  return { ...plan, status: withConditions(plan.status, job.generation, nowMs, [condition]) };
+}
+
+function growthOutlook(observed: Observed, planned: TrainingJobStatus): string {
+  const seesNodes = observed.nodes !== undefined;
+  if (hasEphemeralCheckpoints(planned))
+    return 'does not grow, because its checkpoints would be lost with its pods; set checkpoint.volumeClaimName';
+  if (isQueued(observed.status)) {
+    const when = seesNodes
+      ? 'when a node is added, but not when quota becomes free'
+      : 'only at its next admission, because the operator may not list nodes';
+    return `asks Kueue for more ${when}; to make it ask now, suspend and resume it`;
+  }
+  if (planned.elastic?.standbyReleaseTime === undefined) return 'grows when its standby pods are scheduled';
+  const when = seesNodes ? 'after an hour, or when a node is added' : 'after an hour';
+  return `has deleted its standby pods, because those that got a node were too few for a larger size; it tries again ${when}`;
+}
+
+export function describeExclusion({ replicas, andFewer, message }: ExcludedSize): string {
+  return andFewer
+    ? `the job does not fit in the memory of ${replicas} or fewer workers, and will not try that again (${message})`
+    : `the job cannot run on ${replicas} workers, and will not try that again (${message})`;
+}
