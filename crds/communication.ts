@@ -14,6 +14,15 @@ const algorithm = z
     'Algorithm for the all-reduce between CPU workers. OneShot: every rank gathers all gradients and reduces them locally. TwoShot: reduce-scatter followed by all-gather. Auto: selects the faster algorithm for each bucket size. GPU workers leave the choice to NCCL, and warn about other values.',
   );
 
+export const quantization = z
+  .enum(['Int8', 'Int4'])
+  .optional()
+  .describe(
+    'Sends gradients and weight updates between pods as 8-bit or 4-bit integers, in blocks of 64 with one scale. Off by default, since it changes the result. It replaces gradientPrecision, and needs the xla engine and memory.sharding Auto, Optimizer or Hybrid. It has no effect with one pod, and may change when a job resumes.',
+  );
+
+export const quantizationBits = { Int8: 8, Int4: 4 } as const;
+
 /** `spec.communication` of a TrainingJob. */
 export const communication = z
   .object({
@@ -30,6 +39,7 @@ export const communication = z
       .describe(
         'Element type of the gradients that ranks exchange. BFloat16 halves their bytes and rounds their sums. With sharding it applies only between pods: sums within a pod and over micro-batches stay in float32. Engines other than xla log a warning and use Float32, the default.',
       ),
+    quantization,
     bandwidth: z
       .string()
       .max(32)

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { deviceOf, requestsGpu } from './accelerator.ts';
 import { type CelRule, withRules } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
-import { communication, transport } from './communication.ts';
+import { communication, quantization, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
 import { elasticStatus } from './elastic.ts';
 import { failure, failurePolicy } from './failure-policy.ts';
@@ -180,6 +180,14 @@ export const trainingJobSpec = withRules(
     fieldPath: '.communication.transport',
     holds: (s) => s.communication.transport === 'Auto' || deviceOf(s.workers) === 'cpu',
     reads: z.looseObject({ workers: deviceFields, communication: z.looseObject({ transport }) }),
+  },
+  {
+    rule: "!has(self.communication.quantization) || !(self.memory.sharding in ['None', 'Full'])",
+    message:
+      'communication.quantization needs memory.sharding Auto, Optimizer or Hybrid: with None no rank owns a sum, and with Full no pod holds all the weights that it must update',
+    fieldPath: '.communication.quantization',
+    holds: (s) => s.communication.quantization === undefined || !['None', 'Full'].includes(s.memory.sharding),
+    reads: z.looseObject({ communication: z.looseObject({ quantization }), memory }),
   },
   ...['workers', 'training', 'communication.port'].map(whileSuspended),
   schedulingWhileSuspended,

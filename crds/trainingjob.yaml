@@ -52,6 +52,9 @@ spec:
                 - rule: self.communication.transport == 'Auto' || (self.workers.resourceName == '' && !((has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0') || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.claims) && size(self.workers.template.spec.containers[0].resources.claims) > 0)))
                   message: GPU workers use NCCL; omit communication.transport or set it to Auto
                   fieldPath: .communication.transport
+                - rule: "!has(self.communication.quantization) || !(self.memory.sharding in ['None', 'Full'])"
+                  message: "communication.quantization needs memory.sharding Auto, Optimizer or Hybrid: with None no rank owns a sum, and with Full no pod holds all the weights that it must update"
+                  fieldPath: .communication.quantization
                 - rule: self.suspend || oldSelf.suspend || self.workers == oldSelf.workers
                   message: workers can change only while suspend is true
                   fieldPath: .workers
@@ -465,6 +468,12 @@ spec:
                       enum:
                         - Float32
                         - BFloat16
+                    quantization:
+                      type: string
+                      description: Sends gradients and weight updates between pods as 8-bit or 4-bit integers, in blocks of 64 with one scale. Off by default, since it changes the result. It replaces gradientPrecision, and needs the xla engine and memory.sharding Auto, Optimizer or Hybrid. It has no effect with one pod, and may change when a job resumes.
+                      enum:
+                        - Int8
+                        - Int4
                     bandwidth:
                       type: string
                       description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the measured bandwidth would change the choice."

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { communication, quantization } from './communication.ts';
 import { podResources } from './pod-resources.ts';
 import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
@@ -22,6 +23,19 @@ export const labels = {
   attempt: 'hayate.dev/attempt',
   workerIndex: 'hayate.dev/worker-index',
 } as const;
+
+const { gradientPrecision } = communication.unwrap().shape;
+
+/**
+ * With `quantization`, the operator repeats its value as `gradientPrecision`. A worker of version 0.3 then refuses the
+ * job, where it would ignore the new field and train otherwise than asked.
+ */
+const workerCommunication = communication
+  .unwrap()
+  .extend({
+    gradientPrecision: z.enum([...gradientPrecision.unwrap().options, ...quantization.unwrap().options]).optional(),
+  })
+  .prefault({});
 
 /**
  * Configuration that the operator passes to a worker, as JSON in {@link configVariable}. `peers` holds the `host:port`
@@ -49,7 +63,7 @@ export const workerConfig = z.strictObject({
   /** With `gpu`, the worker must not fall back to the CPU. */
   device: z.enum(['cpu', 'gpu']),
   training: trainingJobSpec.shape.training,
-  communication: trainingJobSpec.shape.communication,
+  communication: workerCommunication,
   memory: trainingJobSpec.shape.memory,
   checkpoint: trainingJobSpec.shape.checkpoint,
   startupSeconds: z.int().min(1),

@@ -47,6 +47,7 @@ const allFields = {
     order: 'FIFO',
     algorithm: 'Auto',
     gradientPrecision: 'BFloat16',
+    quantization: 'Int4',
     transport: 'Auto',
     port: 65_000,
     timeoutSeconds: 1,
@@ -285,6 +286,11 @@ export const invalidSamples: readonly Sample[] = [
     manifest: spec({ workers: { resourceName: 'nvidia.com/gpu' }, communication: { transport: 'TCP' } }),
     field: 'spec.communication.transport',
   },
+  ...['None', 'Full'].map((sharding) => ({
+    what: `quantization with the sharding ${sharding}`,
+    manifest: spec({ communication: { quantization: 'Int8' }, memory: { sharding } }),
+    field: 'spec.communication.quantization',
+  })),
   { what: 'TF32 without a GPU', manifest: spec({ training: { precision: 'TF32' } }), field: 'spec.training.precision' },
   {
     what: 'TF32 with an empty resourceName',

@@ -29,16 +29,26 @@ describe('2 × 2 ranks that shard in two levels, on emulated nodes @gpu', functi
     });
   }
 
-  it('resume to the same weights with bfloat16 gradients, after a rank is killed between two micro-batches', async () => {
-    const options = { sharding: 'Hybrid', gradientPrecision: 'BFloat16', precision: 'BFloat16' } as const;
-    const workers = rig.start(jobOf({ ...options, parameters: { fault: { rank: 3, step: 6, kind: 'hang' } } }));
-    await workers[0]!.waitForOutput(/wrote \S+step-4\./);
-    process.kill(rankPids(workers[1]!)[1]!, 'SIGKILL');
-    const [first] = await Promise.all(workers.map(({ ended }) => ended));
-    assert.equal(first!.code, 10, outputs(workers));
-    await restartMps();
-    const resumed = await complete(rig, jobOf({ ...options, attempt: 2 }));
-    assert.match(outputs(resumed.workers), /from step 4 to 16/);
-    assert.equal(resumed.digest, (await complete(otherRig, jobOf(options))).digest);
+  it('end near the loss of an exact run with Int8', async () => {
+    const runs = await completeBoth(
+      jobOf({ sharding: 'Optimizer', quantization: 'Int8' }),
+      jobOf({ sharding: 'None' }),
+    );
+    const [actual, expected] = runs.map(({ reports }) => reports[0]!.loss!) as [number, number];
+    assert.ok(actual !== expected && Math.abs(actual / expected - 1) < 2e-3, `${actual} quantized, ${expected} exact`);
   });
+
+  for (const format of [{ gradientPrecision: 'BFloat16' }, { quantization: 'Int4' }] as const)
+    it(`resume to the same weights with ${Object.values(format).join()} gradients, after a rank is killed between two micro-batches`, async () => {
+      const options = { sharding: 'Hybrid', precision: 'BFloat16', ...format } as const;
+      const workers = rig.start(jobOf({ ...options, parameters: { fault: { rank: 3, step: 6, kind: 'hang' } } }));
+      await workers[0]!.waitForOutput(/wrote \S+step-4\./);
+      process.kill(rankPids(workers[1]!)[1]!, 'SIGKILL');
+      const [first] = await Promise.all(workers.map(({ ended }) => ended));
+      assert.equal(first!.code, 10, outputs(workers));
+      await restartMps();
+      const resumed = await complete(rig, jobOf({ ...options, attempt: 2 }));
+      assert.match(outputs(resumed.workers), /from step 4 to 16/);
+      assert.equal(resumed.digest, (await complete(otherRig, jobOf(options))).digest);
+    });
 });

@@ -9,6 +9,9 @@ import { programNamed } from './outcomes.ts';
 
 const bench = path.resolve(import.meta.dirname, '../bench/main.ts');
 
+/** Half of the gradient and half of the weight belong to the other pod. The limit allows for headers. */
+const limits = { float32: [3, 3.1], bfloat16: [2, 2.1], Int8: [1.03, 1.12], Int4: [0.53, 0.62] } as const;
+
 describe('the bytes that one of two pods sends per trained weight and update, as the kernel counts them', function () {
   this.timeout(600_000);
   before(function () {
@@ -16,7 +19,13 @@ describe('the bytes that one of two pods sends per trained weight and update, as
     if (problem !== undefined) skipTest(this, problem);
   });
 
-  function assertBytes(ranks: string, sharding: string, accumulation: number, gradients: string, lora: boolean): void {
+  function assertBytes(
+    ranks: string,
+    sharding: string,
+    accumulation: number,
+    format: keyof typeof limits,
+    lora: boolean,
+  ): void {
     const options = {
       model: programNamed('adapted').module,
       parameters: JSON.stringify({ lora }),
@@ -29,18 +38,22 @@ describe('the bytes that one of two pods sends per trained weight and update, as
       peers: '',
       sharding,
       accumulation,
-      gradients,
+      [format.startsWith('Int') ? 'quantization' : 'gradients']: format,
     };
     const args = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
     const output = execFileSync(process.execPath, [bench, 'nodes', ...args, '--json'], { stdio: 'pipe' });
     const { bytesPerWeight } = (JSON.parse(output.toString()) as { results: Result[] }).results[0]!.hayate[0]!;
-    // Half of the gradient and half of the weight belong to the other pod.
-    const needed = (gradients === 'float32' ? 4 : 2) / 2 + 2 / 2;
-    assert.ok(bytesPerWeight > needed && bytesPerWeight < needed + 0.1, `${bytesPerWeight} instead of ${needed}`);
+    const [needed, limit] = limits[format];
+    assert.ok(bytesPerWeight > needed && bytesPerWeight < limit, `${bytesPerWeight} instead of ${needed}`);
   }
 
   it('are 2 for LoRA with Hybrid, four micro-batches and bfloat16 gradients @e2e', () =>
     assertBytes('2x2', 'Hybrid', 4, 'bfloat16', true));
+
+  for (const format of ['Int8', 'Int4'] as const) {
+    it(`are at most ${limits[format][1]} with ${format}, Hybrid and four micro-batches @long`, () =>
+      assertBytes('2x2', 'Hybrid', 4, format, false));
+  }
 
   for (const sharding of ['Optimizer', 'Hybrid']) {
     for (const [ranks, accumulation, lora] of [
@@ -50,7 +63,8 @@ describe('the bytes that one of two pods sends per trained weight and update, as
       ['2x2', 4, true],
     ] as const) {
       it(`are 3, or 2 in bfloat16, with ${sharding} on ${ranks} ranks, ${accumulation} micro-batches${lora ? ' and LoRA' : ''} @long`, () => {
-        for (const gradients of ['float32', 'bfloat16']) assertBytes(ranks, sharding, accumulation, gradients, lora);
+        for (const gradients of ['float32', 'bfloat16'] as const)
+          assertBytes(ranks, sharding, accumulation, gradients, lora);
       });
     }
   }

@@ -59,6 +59,7 @@ export interface WorkerGroupOptions {
   precision?: WorkerConfig['training']['precision'];
   deterministic?: boolean;
   gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
+  quantization?: WorkerConfig['communication']['quantization'];
   env?: Record<string, string>;
   /** Additional variables, indexed by worker. */
   envByWorker?: readonly Record<string, string>[];
@@ -272,6 +273,7 @@ export class WorkerRig {
         order: setting.order ?? 'Priority',
         algorithm,
         gradientPrecision: setting.gradientPrecision,
+        quantization: setting.quantization,
         transport: 'Auto',
         port: 29_600,
         heartbeatTimeoutSeconds: setting.heartbeatTimeoutSeconds ?? 30,

@@ -55,13 +55,22 @@ describe('a job that is sharded in two levels, with accumulation', function () {
 
   it('resumes to the same weights after a rank is killed @native', () => assertResumes(hybrid, [kill(3)]));
 
-  for (const sharding of ['Optimizer', 'Hybrid', 'Full'] as const) {
+  it('resumes to the same weights with Int4 and bfloat16 arithmetic @native', () =>
+    assertResumes({ ...hybrid, quantization: 'Int4', precision: 'BFloat16' }, [kill(3)]));
+
+  const variants: Record<string, WorkerGroupOptions> = {
+    Optimizer: { sharding: 'Optimizer' },
+    Hybrid: {},
+    Full: { sharding: 'Full' },
+    'Optimizer with Int4': { sharding: 'Optimizer', quantization: 'Int4', precision: 'BFloat16' },
+  };
+  for (const [name, variant] of Object.entries(variants)) {
     it(
-      `resumes to the same weights after kills in both levels and a cut link: ${sharding} @long`,
+      `resumes to the same weights after kills in both levels and a cut link: ${name} @long`,
       inNamespaces(() => {
         const cut = () => configure('tc qdisc add dev lo root pfifo limit 0');
         const repair = () => configure('tc qdisc del dev lo root 2> /dev/null || true');
-        return assertResumes({ ...hybrid, sharding }, [kill(1), kill(2), cut], repair);
+        return assertResumes({ ...hybrid, ...variant }, [kill(1), kill(2), cut], repair);
       }),
     );
   }

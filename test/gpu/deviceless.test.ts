@@ -58,7 +58,13 @@ const models: Readonly<Record<string, Model>> = {
 
 const lora = { rank: 16, targetModules: 'all-linear' } as const;
 const methods = { 'full training': {}, LoRA: { lora }, QLoRA: { lora, quantization: 'nf4' } } as const;
-const shardings = ['None', 'Optimizer', 'Hybrid', 'Full'] as const;
+const shardings = {
+  None: { sharding: 'None' },
+  Optimizer: { sharding: 'Optimizer' },
+  Hybrid: { sharding: 'Hybrid' },
+  Full: { sharding: 'Full' },
+  'Hybrid in 4 bits': { sharding: 'Hybrid', quantizedBits: 4 },
+} as const;
 
 /** Every GPU, method and sharding occurs in these. The other combinations are `@long`. */
 const quick = new Set([
@@ -66,6 +72,7 @@ const quick = new Set([
   'gemma3_text with LoRA and None for a100',
   'mistral with QLoRA and Hybrid for a100',
   'bert with full training and Optimizer for h200',
+  'qwen3 with full training and Hybrid in 4 bits for h200',
 ]);
 
 const settings = { device: 'gpu', precision: 'bfloat16' } as const;
@@ -136,7 +143,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
     let compiling: PlanTarget | undefined;
     for (const [type, { config, options, batchSize }] of Object.entries(models))
       for (const [method, changes] of Object.entries(methods))
-        for (const sharding of shardings) {
+        for (const [sharding, communication] of Object.entries(shardings)) {
           // LoRA adapts linear layers, and a ResNet has none.
           if (type === 'resnet' && method !== 'full training') continue;
           const title = `${type} with ${method} and ${sharding} for ${gpu.name}`;
@@ -148,7 +155,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
               data: () => [],
             });
             const ranks = { worldSize: 16, ranksPerPod: 8 };
-            const request = { program, parameters: {}, batchSize, seed: 0, recycling: true, sharding, ranks };
+            const request = { program, parameters: {}, batchSize, seed: 0, recycling: true, ranks, ...communication };
             const peakOn = async (target: PlanTarget) => peakBytes(await planTraining(request, target));
             const estimated = await peakOn(estimatedTarget(settings, true, gpu));
             const compiled = await peakOn((compiling ??= devicelessTarget(settings, gpu, withPlugin)));
@@ -159,12 +166,16 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         }
   }
 
-  it("fits README's 8B job on H100 @long", async () => {
-    const { parameters, engine, memory } = JSON.parse((await plan(withPlugin, '--json --gpu h100')).stdout);
-    // The count that the Hub shows for Qwen/Qwen3-8B.
-    assert.deepEqual([parameters, engine], [8_190_735_360, 'xla']);
-    assert.ok(memory.predictedPeakBytes < 80e9);
-  });
+  for (const fields of [[], ['communication.quantization=Int4']])
+    it(`fits README's 8B job on H100${fields.length > 0 ? ' with Int4' : ''} @long`, async () => {
+      const { parameters, engine, memory } = JSON.parse(
+        (await plan(withPlugin, '--json --gpu h100', ...fields)).stdout,
+      );
+      console.log(`      ${formatBytes(memory.predictedPeakBytes)}`);
+      // The count that the Hub shows for Qwen/Qwen3-8B.
+      assert.deepEqual([parameters, engine], [8_190_735_360, 'xla']);
+      assert.ok(memory.predictedPeakBytes < 80e9);
+    });
 
   const loraOnOneNode = [
     'workers.replicas=1',

@@ -63,9 +63,10 @@ export class CollectiveExecutor {
     const address = this.#shared.arena.buckets[bucket]! + 4 * offset;
     const bytes = 4 * operation.length;
     if (operation.kind === 'add') return this.#add(operation.ranks, address, bytes, bucket, step);
-    const name = { plan: this.#shared.number, step, bucket, content: operation.content, offset };
+    const { content, label = operation.offset } = operation;
+    const name = { plan: this.#shared.number, step, bucket, content, offset: first + label };
     if (operation.kind === 'send') return this.chunks.send(operation.to, name, address, bytes);
-    const destination = operation.content === 'sum' ? address : this.#received(operation.from);
+    const destination = content === 'sum' ? address : this.#received(operation.from);
     return this.times.timed(bucket, operation.from, () =>
       this.chunks.receive(operation.from, name, destination, bytes),
     );

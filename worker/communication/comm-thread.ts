@@ -19,7 +19,7 @@ import type { Slice } from './schedule/routes.ts';
 import { groupOf, shardingOf } from './schedule/sharding.ts';
 import { toRecord } from './shared-state.ts';
 import { Ring } from './transport/ring.ts';
-import { bucketWords } from './types.ts';
+import { bucketRows, bucketWords } from './types.ts';
 
 export interface CommThreadData {
   channel: number;
@@ -51,7 +51,7 @@ const workItems = plan.buckets.flatMap((bucket): Work[] => {
   const sharded = phase && {
     phase,
     group: groupOf(rank, worldSize, level!, shards),
-    rowElements: bucketWords(bucket) / shards,
+    rowElements: bucketWords(bucket) / bucketRows(bucket),
   };
   const route = routes[id]!;
   const assigned = route.by === 'channels' ? route.slices.filter((slice) => slice.channel === channel) : [];

@@ -6,7 +6,14 @@ export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as con
 /** Between GPUs, NCCL chooses the algorithm. */
 export type Collective = (typeof collectives)[number] | 'nccl';
 
-export type Phase = 'reduce-scatter' | 'all-gather';
+/**
+ * The collectives of a sharded step, whose buckets have one row for each rank of a group.
+ *
+ * The bucket of an all-to-all holds two such matrices. Rank i sends row j of the first to rank j, which receives it in
+ * row i of the second. A rank's own rows stay as they are.
+ */
+export const phases = ['reduce-scatter', 'all-gather', 'all-to-all'] as const;
+export type Phase = (typeof phases)[number];
 
 /** Among the ranks of one pod, or among the ranks that have the same place in their pods. */
 export type Level = 'withinPod' | 'betweenPods';
@@ -36,11 +43,11 @@ export interface Bucket {
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
-  /** Set if the bucket runs only one phase of two-shot. See schedule/sharding.ts. */
+  /** Set if the bucket belongs to a sharded step, and is not all-reduced. See schedule/sharding.ts. */
   phase?: Phase | undefined;
   /** Set with {@link phase}. */
   level?: Level | undefined;
-  /** With {@link phase}: the number of ranks at that level, and of the bucket's rows. */
+  /** With {@link phase}: the number of ranks at that level. */
   shards?: number | undefined;
   /** Buckets of one region share their memory. Each must be awaited and read before the next is filled. */
   region?: number;
@@ -55,6 +62,17 @@ export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elemen
 /** On CPUs, collectives move 4-byte words, which hold one float32 or two bfloat16. */
 export function bucketWords(bucket: Pick<Bucket, 'elements' | 'elementBytes'>): number {
   return Math.ceil(bucketBytes(bucket) / 4);
+}
+
+/** The number of rows of a bucket. One that is all-reduced has a single row. */
+export function bucketRows({ phase, shards = 1 }: Pick<Bucket, 'phase' | 'shards'>): number {
+  return phase === 'all-to-all' ? 2 * shards : shards;
+}
+
+/** The bytes that each rank sends in a collective with a {@link Phase}: one row to each of its peers. */
+export function shardedSentBytes(bucket: Bucket): number {
+  const peers = (bucket.shards ?? 1) - 1;
+  return (peers * bucketBytes(bucket)) / bucketRows(bucket);
 }
 
 /** Excludes counts, norms and all-gathers. */

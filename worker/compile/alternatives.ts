@@ -1,4 +1,5 @@
 import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
+import { minQuantizationSpeedup } from '../communication/schedule/advice.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { withBatchSize } from '../graph/model.ts';
 import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
@@ -25,7 +26,8 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   if (target.compiler === undefined || sharding === 'None') return undefined;
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
   const smallest = (await search.smallest()).strategy;
-  const kind = sharding === 'Auto' ? 'Full' : sharding;
+  const mostSharded = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
+  const kind = sharding === 'Auto' ? mostSharded : sharding;
   // The segments of a deep model are short already.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
@@ -89,6 +91,22 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   return best;
 }
 
+/** The plan like `chosen` with four bits between pods, if one can run and is worth the rounding. */
+export async function withInt4(planner: Planner, chosen: Candidate): Promise<Candidate | undefined> {
+  const { request, target, machine } = planner;
+  if (target.compiler === undefined || request.quantizedBits === 4) return undefined;
+  const { search } = planner.with({ quantizedBits: 4, sharding: 'Auto' });
+  for (const space of search.spaces) {
+    const [sharding = 'None'] = space.sharding;
+    const regathered = space.regathered.includes(chosen.strategy.regathered) ? chosen.strategy.regathered : 0;
+    const forwardSegments = Math.max(chosen.strategy.forwardSegments, space.forwardSegments[0]!);
+    const candidate = await search.estimate({ ...chosen.strategy, sharding, regathered, forwardSegments });
+    if (candidate === undefined || !canRun(candidate, machine)) continue;
+    return updateSeconds(chosen) > minQuantizationSpeedup * updateSeconds(candidate) ? candidate : undefined;
+  }
+  return undefined;
+}
+
 /**
  * Says why no plan can run, and what would help this job.
  * @param best the candidate that comes closest
@@ -111,6 +129,11 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
   if ((request.sharding ?? 'Auto') !== 'Auto') {
     const automatic = await planner.with({ sharding: 'Auto' }).search.choose(machine.deviceBytes);
     if (canRun(automatic, machine)) remedies.push({ advice: 'set memory.sharding: Auto', savedBytes: Infinity });
+  }
+  if (request.quantizedBits !== undefined) {
+    const exact = await planner.with({ sharding: 'Auto', quantizedBits: undefined }).search.choose(machine.deviceBytes);
+    const advice = 'remove communication.quantization, which needs float32 weights in each pod';
+    if (canRun(exact, machine)) remedies.push({ advice, savedBytes: Infinity });
   }
   const ranks = (await fewestRanks(planner)) ?? 0;
   if (ranks > machine.worldSize) {

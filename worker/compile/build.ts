@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { quantizationBits } from '@hayate/crds/communication.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
@@ -67,6 +68,8 @@ export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
+  const { quantization, gradientPrecision } = communication;
+  const sendsBFloat16 = gradientPrecision === 'BFloat16' && quantization === undefined;
   return {
     ...splitBatch(training.globalBatchSize, ranks.worldSize),
     seed: training.seed,
@@ -75,7 +78,8 @@ export function buildOptionsOf(
     bitsPerSecond: parseBitRate(communication.bandwidth),
     singleRank: ranks.worldSize === 1,
     maxSkippedSteps: training.maxSkippedSteps,
-    gradientType: communication.gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
+    gradientType: sendsBFloat16 ? ('bf16' as const) : ('f32' as const),
+    quantizedBits: quantization && quantizationBits[quantization],
     ranks,
     pod,
   };
@@ -174,6 +178,7 @@ export async function planTraining(
   const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
+  const isQuantizationIdle = request.quantizedBits !== undefined && planned.sharding.quantizedBits === undefined;
   return {
     ...planned,
     machine,
@@ -191,6 +196,7 @@ export async function planTraining(
       ...describeLora(described.model),
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
+      ...(isQuantizationIdle ? ['communication.quantization has no effect, since no trained matrix crosses pods'] : []),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,
@@ -293,7 +299,7 @@ function withRepeats(training: PlannedTraining): Bucket[] {
     (event) => event.kind === 'submit' && event.bucket,
   );
   return allBuckets(training).map((bucket) => {
-    const repeats = (submits.get(bucket.id)?.length ?? 1) / steps;
+    const repeats = bucket.repeats ?? (submits.get(bucket.id)?.length ?? 1) / steps;
     return repeats === 1 ? bucket : { ...bucket, repeats };
   });
 }

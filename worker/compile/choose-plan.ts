@@ -93,8 +93,9 @@ async function searchAndCompile(
 
 /** A SHA-256 of everything that the search depends on. */
 function keyOf({ request, traces, machine, target, search }: Planner): string {
-  const { recycling, bucketSizes, gradientType, maxSkippedSteps } = request;
-  const options = { recycling, bucketSizes, gradientType, maxSkippedSteps, settings: target.compiler?.settings };
+  const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps } = request;
+  const { settings } = target.compiler ?? {};
+  const options = { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, settings };
   const { signatures, optimizer, evaluation } = traces;
   const program = { signatures, optimizer, metrics: evaluation?.metrics };
   return createHash('sha256')

@@ -1,6 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { type BucketSizes, defaultMaxBucketBytes, planBuckets } from '../communication/schedule/buckets.ts';
 import type { Bucket } from '../communication/types.ts';
+import type { QuantizedBits } from '../engine/block-quantization.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
@@ -11,7 +12,7 @@ import type { OptimizerOptions } from '../program/define.ts';
 import { type Speeds, secondsOfKernels } from './machine.ts';
 import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
-import { type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
+import { hasSeveralPods, type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
 import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
 import { lossAccumulatorOf } from './rewrites/micro-batches.ts';
@@ -35,6 +36,8 @@ export interface StepOptions {
    * to f32.
    */
   gradientType?: 'f32' | 'bf16';
+  /** See `communication.quantization`. With several pods, it needs the sharding `Optimizer` or `Hybrid`. */
+  quantizedBits?: QuantizedBits | undefined;
   /** This and the following options fix a dimension of the `Strategy`, which the planner otherwise chooses. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
@@ -101,7 +104,8 @@ export function segmentedStep(
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
-  const sharding = plannedSharding(captured, kind, ranks);
+  const sharding = plannedSharding(captured, kind, ranks, options.quantizedBits);
+  const { quantizedBits } = sharding;
   const accumulates = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
@@ -110,6 +114,7 @@ export function segmentedStep(
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
+  const shardingOptions = { worldSize, ranksPerPod, gradientType, quantizedBits, regathered, accumulates };
   const step = segmentTraining(captured, {
     optimizer,
     device,
@@ -118,7 +123,7 @@ export function segmentedStep(
     forwardSegments,
     recomputation,
     allReduce,
-    sharding: kind === 'None' ? undefined : { kind, worldSize, ranksPerPod, gradientType, regathered, accumulates },
+    sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },
     shardedWeights: sharding.weights,
     skipsNonFinite,
     resetsLoss: resetsLoss(optimizer, options),
@@ -133,10 +138,18 @@ export function segmentedStep(
 }
 
 /** What a kind of sharding divides among the ranks. */
-export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
+export function plannedSharding(
+  captured: Graph,
+  kind: ShardingKind,
+  ranks: PodRanks | undefined,
+  quantizedBits?: QuantizedBits,
+): PlannedSharding {
   if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
   const frozenShards = workingShards(kind, ranks);
-  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights: shardableWeights(captured, frozenShards > 1) };
+  const weights = shardableWeights(captured, frozenShards > 1);
+  const sendsMatrices = hasSeveralPods(ranks) && captured.variables.some(({ name }) => weights.has(name));
+  const isQuantized = quantizedBits !== undefined && sendsMatrices;
+  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights, ...(isQuantized && { quantizedBits }) };
 }
 
 /** See `StepVariants.resetLoss`. */

@@ -1,4 +1,5 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { QuantizedBits } from '../engine/block-quantization.ts';
 
 /** What a plan shards. */
 export interface PlannedSharding {
@@ -9,6 +10,8 @@ export interface PlannedSharding {
   frozenShards: number;
   /** Names of trained and frozen weights. */
   weights: ReadonlySet<string>;
+  /** Set if the gradients and updates of the trained `weights` cross the network quantized. */
+  quantizedBits?: QuantizedBits;
 }
 
 export interface PodRanks {
@@ -17,7 +20,11 @@ export interface PodRanks {
   ranksPerPod?: number;
 }
 
+export function hasSeveralPods({ worldSize, ranksPerPod = 1 }: PodRanks = { worldSize: 1 }): boolean {
+  return worldSize > ranksPerPod;
+}
+
 /** The number of ranks that share one working copy of the weights, which is all that is kept of frozen ones. */
 export function workingShards(kind: ShardingKind, { worldSize, ranksPerPod = 1 }: PodRanks = { worldSize: 1 }): number {
-  return kind === 'Full' ? worldSize : kind === 'Hybrid' ? ranksPerPod : 1;
+  return { None: 1, Optimizer: 1, Hybrid: ranksPerPod, Full: worldSize }[kind];
 }

@@ -8,6 +8,7 @@ import { bandwidthAdvice } from '../rank/telemetry/network-advice.ts';
 import { type Interval, withMeasuredTimes } from '../timeline/recorded-step.ts';
 import { type BuildRequest, planTraining } from './build.ts';
 import { estimatedTarget } from './plan-target.ts';
+import { remediesOf } from './update-operations.ts';
 
 const [layers, units] = [16, 512];
 const weights = layers * units ** 2;
@@ -100,13 +101,18 @@ describe('the predicted update of a plan', function () {
 
   it('says what would help a job that waits for the network', async () => {
     const planned = await plan({ sharding: 'Optimizer' }, { clip });
-    const adviceAt = (r: number) => networkAdvice(timed(planned.update.operations, 1), clusterOf(planned, r), true);
+    const adviceAt = (r: number, job = planned) =>
+      networkAdvice(timed(job.update.operations, 1), clusterOf(job, r), remediesOf(true));
     assert.equal(adviceAt(1), undefined);
     // Of 3 bytes per weight, 2 remain with bfloat16, and four nodes send 4.5.
     assert.match(
       adviceAt(40) ?? '',
       /for 9\d\.?\d? % of its time\. .* 1\.(49|50)× with communication\.gradientPrecision: BFloat16, 1\.9\d× with twice the gradientAccumulationSteps, (1\.99|2\.00)× with twice the bandwidth\. More nodes would not help: .* 0\.67×/,
     );
+    // With four bits, 0.53 bytes per weight remain.
+    assert.match(adviceAt(400) ?? '', /5\.[4-6]\d× with communication\.quantization: Int4/);
+    const quantized = await plan({ sharding: 'Optimizer', quantizedBits: 4 }, { clip });
+    assert.doesNotMatch(adviceAt(400, quantized)!, /communication\./);
   });
 });
 
@@ -125,6 +131,15 @@ describe('memory.sharding: Auto', function () {
         assert.equal(sharding.kind, 'Optimizer', JSON.stringify({ ranksPerPod, gradientAccumulationSteps }));
       }
     }
+  });
+
+  it('chooses a sharding that can quantize, unless there is one pod', async () => {
+    const chosen = async (request: Partial<BuildRequest>) =>
+      await plan({ batchSize: 512, quantizedBits: 8, ...request }, { clip });
+    assert.partialDeepStrictEqual((await chosen({})).sharding, { kind: 'Optimizer', quantizedBits: 8 });
+    const onePod = await chosen({ ranks: { worldSize: 2, ranksPerPod: 2 } });
+    assert.equal(onePod.sharding.kind, 'None');
+    assert.match(onePod.notes.join('\n'), /communication\.quantization has no effect/);
   });
 
   it('does not shard a job whose time goes into computing, unless the link is slow', async () => {

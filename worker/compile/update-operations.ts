@@ -1,8 +1,10 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { Remedies } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import { computeSecondsOf, type Operation, predictUpdate, scaled } from '../communication/schedule/predict-step.ts';
 import { type Bucket, bucketBytes } from '../communication/types.ts';
+import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
 import type { Plan } from '../memory/plan.ts';
@@ -44,6 +46,11 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
   }
   // The output head of a shallow model can hide all communication, even if that of a deep one cannot.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
+}
+
+/** The settings of `communication` that an engine implements. */
+export function remediesOf(isXla: boolean): Remedies {
+  return { bfloat16: isXla, int4Bytes: isXla ? quantizedElementBytes(4) : undefined };
 }
 
 export interface PlannedUpdate {

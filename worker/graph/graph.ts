@@ -75,6 +75,8 @@ export type Resident = { value: ValueId } & (
   | { kind: 'gradients'; region?: number }
   /** Sums of gradients in a sharded step. Initially zero. */
   | { kind: 'accumulator' }
+  /** The relative error with which this rank quantized its last gradients. Initially zero. */
+  | { kind: 'roundingError' }
   /** The place of this rank among the `size` ranks that are `stride` apart. */
   | { kind: 'groupRank'; size: number; stride: number }
   /**

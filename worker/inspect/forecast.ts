@@ -1,6 +1,6 @@
 import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
-import { fewerPods, fewestRanks, largestBatchSize } from '../compile/alternatives.ts';
+import { fewerPods, fewestRanks, largestBatchSize, withInt4 } from '../compile/alternatives.ts';
 import { type Candidate, describeCandidate, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
@@ -26,15 +26,17 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
   const constants = assumedConstants(link, ranksPerPod, device);
   const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
-  const hasBFloat16 = target.compiler !== undefined;
+  // The estimate of a quantized plan replaces the advice's rule of thumb.
+  const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,
     gradientAccumulationSteps: optimizer.gradientAccumulationSteps ?? 1,
     limit,
     bitsPerSecond: link.bitsPerSecond,
     isBandwidthAssumed: (request.link?.bitsPerSecond ?? request.bitsPerSecond) === undefined,
-    advice: networkAdvice(update.operations, { ...inputs, order: 'Priority', algorithm: 'Auto' }, hasBFloat16),
+    advice: networkAdvice(update.operations, { ...inputs, order: 'Priority', algorithm: 'Auto' }, remedies),
     fewerPods: limit === 'network' ? await fewerPods(planner, chosen) : undefined,
+    withInt4: limit === 'network' ? await withInt4(planner, chosen) : undefined,
     strategy: describeCandidate(chosen),
     budgetBytes: deviceBytes < Infinity ? deviceBytes : undefined,
     podMemoryBytes: request.pod?.memoryBytes,

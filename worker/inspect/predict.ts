@@ -23,6 +23,7 @@ import { readAheadBytes } from '../compile/host-memory.ts';
 import { budgetBytesOf, estimatedTarget, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { cudnnWorkspaceBytes } from '../compile/segments/estimate-bytes.ts';
+import { remediesOf } from '../compile/update-operations.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
 import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
@@ -407,7 +408,7 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
     const operations = scaled(update.operations, factor);
     const inputs = { ...communication, ...update, worldSize, ranksPerHost, constants, device, deterministic };
     const fits = deviceBytes <= machine.deviceBytes;
-    worlds.push({ ...predictWorld(operations, inputs, isCompiled), sharding: update.sharding, fits });
+    worlds.push({ ...predictWorld(operations, inputs, remediesOf(isCompiled)), sharding: update.sharding, fits });
   }
   return {
     options: { ...options, ...machine.link },

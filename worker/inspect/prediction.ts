@@ -1,7 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { PredictedWorld } from '../communication/schedule/predict-world.ts';
 import type { FewerPods } from '../compile/alternatives.ts';
-import type { UpdateTime } from '../compile/budget/estimate.ts';
+import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
 import type { LinkOverrides } from '../compile/machine.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
@@ -82,6 +82,8 @@ export interface Forecast extends UpdateTime {
   advice: string | undefined;
   /** Set if that would be faster. */
   fewerPods: FewerPods | undefined;
+  /** The job with `communication.quantization: Int4`, if that fits and is much faster. */
+  withInt4?: Candidate | undefined;
   /** The techniques of the plan, in words. */
   strategy: string;
   budgetBytes: number | undefined;

@@ -32,6 +32,8 @@ export interface StepDone {
    * the previous step. Set by the XLA engine with `clip.globalNorm`.
    */
   gradientNorm?: number;
+  /** With `communication.quantization`: the relative rounding error of this rank's gradients. */
+  quantizationError?: number | undefined;
   seconds: number;
   /** Time that the compute thread waited for data. */
   dataSeconds: number;

@@ -24,6 +24,8 @@ export interface InFlightStep {
   lossWeight?: number | undefined;
   /** Read after the loss, and as asynchronously. */
   squaredNorm: Reading | undefined;
+  /** Likewise. Set if gradients are quantized. */
+  roundingError?: Reading | undefined;
 }
 
 export interface StepReporterOptions {
@@ -60,13 +62,15 @@ export class StepReporter {
    * @throws NonFiniteError or AllReduceError
    */
   end(inFlight: InFlightStep, hasPendingUpdate: boolean): void {
-    const { step, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm } = inFlight;
+    const { step, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm, roundingError } = inFlight;
     const { training, reducer, weights, deviations, clock, post } = this.#options;
     const { engine } = training.request;
-    if (reading !== undefined) engine.transfers?.wait(reading.transfer);
-    if (squaredNorm !== undefined) engine.transfers?.wait(squaredNorm.transfer);
+    for (const read of [reading, squaredNorm, roundingError]) {
+      if (read !== undefined) engine.transfers?.wait(read.transfer);
+    }
     reducer.check();
     const gradientNorm = Math.sqrt(squaredNorm?.data[0] ?? -1);
+    const quantizationError = inFlight.accumulates ? undefined : roundingError?.data[0];
     const loss = reading?.data[0] ?? Number.NaN;
     if (!Number.isFinite(loss) && training.skipVote === undefined) {
       if (hasPendingUpdate) this.#awaitAllReduce();
@@ -90,6 +94,7 @@ export class StepReporter {
       exposedSeconds: exposedSeconds + reducer.waitedSeconds(),
       measuredPeakBytes,
       ...(Number.isFinite(gradientNorm) && { gradientNorm }),
+      ...(Number.isFinite(quantizationError) && { quantizationError }),
       ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
       ...(device !== undefined && { deviceMemory: device }),
       ...(warning !== undefined && { warning }),

@@ -201,13 +201,15 @@ export class Trainer {
     const recorder = this.#recordings?.recorderOf(step + 1);
     const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
     this.#losses.next();
-    return { exposedSeconds, loss: read[0], squaredNorm: read[1] };
+    const [loss, ...statistics] = read;
+    const roundingError = training.sharding.quantizedBits === undefined ? undefined : statistics.pop();
+    return { exposedSeconds, loss, squaredNorm: statistics[0], roundingError };
   }
 
   #pollInFlight(): void {
     const step = this.#inFlight;
     if (step === undefined || step.endedMs !== undefined) return;
-    const { transfer = 0 } = step.squaredNorm ?? step.loss ?? {};
+    const { transfer = 0 } = step.roundingError ?? step.squaredNorm ?? step.loss ?? {};
     if (this.context.engine.transfers?.arrived(transfer) ?? true) step.endedMs = this.#request.clock();
   }
 

@@ -216,7 +216,8 @@ export function openLedger(engine: Engine, graph: Graph, weights: Weights, rank 
     else if (kind === 'lossIsFinite') ledger.hold(value, engine.upload(Uint8Array.of(1), [], 'bool'));
     else if (kind === 'groupRank')
       ledger.hold(value, engine.upload(Int32Array.of(Math.floor(rank / resident.stride) % resident.size), [], 'int32'));
-    else if (kind === 'accumulator') ledger.hold(value, engine.upload(new Float32Array(shape[0]!), shape, 'float32'));
+    else if (kind === 'accumulator' || kind === 'roundingError')
+      ledger.hold(value, engine.upload(new Float32Array(shape[0]!), shape, 'float32'));
     else buffers.push({ value, shape, type, region: resident.region });
   }
   if (buffers.length > 0) {

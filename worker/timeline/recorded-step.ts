@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Operation } from '../communication/schedule/predict-step.ts';
-import { type AllReducePlan, collectives, type LinkConstants } from '../communication/types.ts';
+import { type AllReducePlan, collectives, type LinkConstants, phases } from '../communication/types.ts';
 
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
@@ -72,7 +72,7 @@ export const timeline = z.object({
       layer: z.int().min(1),
       elements: z.int().min(0),
       elementBytes: z.int().min(1).optional(),
-      phase: z.enum(['reduce-scatter', 'all-gather']).optional(),
+      phase: z.enum(phases).optional(),
       collective: z.enum([...collectives, 'nccl']),
       reason: z.string(),
     }),

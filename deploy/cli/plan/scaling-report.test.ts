@@ -37,7 +37,7 @@ function scaling(worlds: number[], more: Partial<Scaling> = {}): Scaling {
     gradientAccumulationSteps: 1,
     layerOf: [1, 2],
     worlds: worlds.map((worldSize) => ({
-      ...predictWorld(operations, { ...training, worldSize }, false),
+      ...predictWorld(operations, { ...training, worldSize }, { bfloat16: false }),
       sharding: 'None',
       fits: true,
     })),

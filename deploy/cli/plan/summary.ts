@@ -4,7 +4,7 @@ import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../form
 
 /** Says whether a job fits, how long it takes and what limits it. */
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
-  const { computeSeconds, exposedSeconds, fewerPods, advice } = forecast;
+  const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice } = forecast;
   const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
   return [
     verdict(prediction, forecast),
@@ -12,6 +12,7 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
     row('job', jobText(prediction, forecast)),
     row('limit', limitText(forecast)),
     ...(fewerPods === undefined ? [] : [row('', fewerPodsText(prediction, forecast, fewerPods))]),
+    ...(withInt4 === undefined ? [] : [row('', int4Text(forecast, withInt4))]),
     // The first sentence repeats the limit.
     ...sentencesOf(advice)
       .slice(1)
@@ -62,6 +63,13 @@ function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): stri
       return `the network, at ${rate}${isBandwidthAssumed ? ' (assumed; set communication.bandwidth)' : ''}`;
     }
   }
+}
+
+function int4Text({ computeSeconds, exposedSeconds }: Forecast, quantized: NonNullable<Forecast['withInt4']>): string {
+  const seconds = quantized.computeSeconds + quantized.exposedSeconds;
+  const speedup = ((computeSeconds + exposedSeconds) / seconds).toFixed(1);
+  const cost = `${formatSeconds(seconds)} per update with ${quantized.strategy.sharding} sharding, in ${formatBytes(quantized.deviceBytes)} per rank`;
+  return `communication.quantization: Int4 would be faster (${speedup}×): about ${cost}. It changes the result slightly.`;
 }
 
 function fewerPodsText(

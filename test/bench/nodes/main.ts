@@ -20,11 +20,13 @@ const options = {
   sharding: { type: 'string', default: 'Auto' },
   /** Of both sides: float32 or bfloat16. */
   gradients: { type: 'string', default: 'float32' },
+  /** Of Hayate: Int8 or Int4. */
+  quantization: { type: 'string', default: '' },
   /** Micro-batches per update. */
   accumulation: { type: 'string', default: '1' },
   /** The global norm to clip by, or 0. */
   clip: { type: 'string', default: '0' },
-  /** Some of DDP, FSDP2 and HSDP. */
+  /** Some of DDP, PowerSGD, FSDP2 and HSDP. PowerSGD is DDP with that hook, and does not count as PyTorch's best. */
   peers: { type: 'string', default: 'DDP' },
   /** Each side reports the median of this many runs. */
   runs: { type: 'string', default: '1' },
@@ -46,9 +48,10 @@ export async function run(argv: string[]): Promise<void> {
     variants: listOption('variants', values.variants, ['fifo', ...shardingKinds]),
     sharding: listOption('sharding', values.sharding, ['Auto', ...shardingKinds])[0] ?? 'Auto',
     gradients: listOption('gradients', values.gradients, ['float32', 'bfloat16'])[0] ?? 'float32',
+    quantization: listOption('quantization', values.quantization, ['Int8', 'Int4'])[0],
     accumulation: integerOption('accumulation', values.accumulation, 1, 1000),
     clip: Number(values.clip),
-    peers: listOption('peers', values.peers, ['DDP', 'FSDP2', 'HSDP']),
+    peers: listOption('peers', values.peers, ['DDP', 'PowerSGD', 'FSDP2', 'HSDP']),
     runs: integerOption('runs', values.runs, 1, 100),
     bucketsMiB: values['ddp-buckets-mib'].split(',').map((text) => integerOption('ddp-buckets-mib', text, 1, 1 << 16)),
     steps: integerOption('steps', values.steps, 1, 1000),

@@ -27,6 +27,7 @@ export interface Settings {
   variants: readonly ('fifo' | ShardingKind)[];
   sharding: ShardingKind | 'Auto';
   gradients: 'float32' | 'bfloat16';
+  quantization: DistributedOptions['quantization'];
   accumulation: number;
   clip: number;
   peers: readonly Exclude<Configuration['strategy'], 'alone'>[];
@@ -43,6 +44,9 @@ export interface Result extends Case {
   /** Of Hayate's first variant to PyTorch's fastest configuration that communicates. */
   timeRatio?: number;
 }
+
+/** With several buckets, the PowerSGD hook launches its collectives in no fixed order, and Gloo's ranks deadlock. */
+const singleBucketMiB = 4096;
 
 process.once('disconnect', () => process.exit());
 
@@ -112,9 +116,11 @@ async function measurePyTorch(group: PyTorchGroup, result: Result): Promise<void
   for (const strategy of settings.peers) {
     const common = { strategy, precision, gradients, nodes };
     if (strategy === 'DDP') for (const bucketMiB of settings.bucketsMiB) await add({ ...common, bucketMiB });
+    else if (strategy === 'PowerSGD') await add({ ...common, bucketMiB: singleBucketMiB });
     else if (strategy === 'FSDP2' || (nodes > 1 && ranksPerNode > 1)) await add(common);
   }
-  const best = Math.min(...pytorch.flatMap(({ strategy, seconds }) => (strategy === 'alone' ? [] : seconds)));
+  const exact = pytorch.filter(({ strategy }) => strategy !== 'alone' && strategy !== 'PowerSGD');
+  const best = Math.min(...exact.map(({ seconds }) => seconds));
   if (best < Infinity) result.timeRatio = result.hayate[0]!.seconds / best;
 }
 
@@ -132,6 +138,7 @@ async function measureHayate(
       order: variant === 'fifo' ? 'FIFO' : 'Priority',
       sharding: variant === 'fifo' ? 'None' : variant,
       gradientPrecision: gradients,
+      quantization: settings.quantization,
       bitsPerSecond,
       onConnected: () => (bytesBefore = firstNodeSentBytes()),
     },

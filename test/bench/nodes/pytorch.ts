@@ -10,7 +10,7 @@ import type { Settings } from './measure.ts';
 
 /** `alone` trains without communication. */
 export interface Configuration {
-  strategy: 'alone' | 'DDP' | 'FSDP2' | 'HSDP';
+  strategy: 'alone' | 'DDP' | 'PowerSGD' | 'FSDP2' | 'HSDP';
   precision: Settings['training']['precision'];
   gradients: 'float32' | 'bfloat16';
   nodes: number;

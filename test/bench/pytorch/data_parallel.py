@@ -12,8 +12,10 @@ import sys
 import torch
 import torch.distributed as dist
 from programs import blocks_of, build_optimizer, loss_function, set_precision
+from quantized_training import power_sgd_state
 from torch import nn
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import bf16_compress_hook
+from torch.distributed.algorithms.ddp_comm_hooks.powerSGD_hook import powerSGD_hook
 from torch.distributed.device_mesh import init_device_mesh
 from torch.distributed.fsdp import MixedPrecisionPolicy, fully_shard
 from torch.nn.parallel import DistributedDataParallel
@@ -42,7 +44,9 @@ def replicate(training, setting, device):
     ddp = DistributedDataParallel(
         training.network, bucket_cap_mb=setting["bucketMiB"], gradient_as_bucket_view=True, broadcast_buffers=False
     )
-    if setting["gradients"] == "bfloat16":
+    if setting["strategy"] == "PowerSGD":
+        ddp.register_comm_hook(power_sgd_state(), powerSGD_hook)
+    elif setting["gradients"] == "bfloat16":
         ddp.register_comm_hook(None, bf16_compress_hook)
     return loss_function(ddp, device, setting["precision"]), ddp.no_sync
 
@@ -115,7 +119,7 @@ def main():
         training = training or Training(options, device, True, compile_blocks if is_gpu else lambda network: network)
         if setting["strategy"] == "alone":
             loss, no_sync = loss_function(training.network, device, setting["precision"]), contextlib.nullcontext
-        elif setting["strategy"] == "DDP":
+        elif setting["strategy"] in ("DDP", "PowerSGD"):
             loss, no_sync = replicate(training, setting, device)
         else:
             loss, no_sync = shard(training, setting, options, device)

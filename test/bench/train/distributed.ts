@@ -25,6 +25,7 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
   channels: number;
   engine: 'wasm' | 'xla';
   gradientPrecision?: 'float32' | 'bfloat16';
+  quantization?: WorkerConfig['communication']['quantization'];
   steps: number;
   warmupSteps: number;
   /** All ranks use the first GPU. */
@@ -239,6 +240,7 @@ function configOf(options: DistributedOptions, rank: number): WorkerConfig {
       ...communication,
       ...(options.bitsPerSecond && { bandwidth: `${Math.round(options.bitsPerSecond / 1e6)}Mbit/s` }),
       gradientPrecision: precisionNames[options.gradientPrecision ?? 'float32'],
+      quantization: options.quantization,
     },
     memory: {
       ...(options.budgetBytes && { budget: `${options.budgetBytes / 1024}Ki` }),

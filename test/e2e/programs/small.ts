@@ -5,7 +5,9 @@ const parameters = z.object({
   /** Delay before each batch, so that a test can act during a step. */
   batchMs: z.number().default(0),
   /** Fault to inject when `rank` loads the batch for `step`. */
-  fault: z.object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'hang']) }).optional(),
+  fault: z
+    .object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'infinity', 'hang']) })
+    .optional(),
 });
 
 const features = 12;
@@ -37,6 +39,8 @@ export default defineTraining<z.output<typeof parameters>>({
         y[row * classes + (sample % classes)] = 1;
       }
       if (injected === 'nan') x.fill(Number.NaN);
+      // Behind a saturating activation, this gives a finite loss whose gradient is not.
+      if (injected === 'infinity') x[0] = Infinity;
       yield { x, y };
     }
   },

@@ -35,6 +35,8 @@ const tinyGpt = '{"layers":1,"heads":2,"hiddenSize":32,"sequenceLength":32,"voca
 const tinyLlama = '{"size":"tiny","vocabularySize":64,"sequenceLength":16}';
 const tinyQwen = '{"layers":1,"hiddenSize":64,"sequenceLength":16,"vocabularySize":64}';
 const twoLevels = '--cases 2x2:2 --clip 1 --peers DDP,FSDP2,HSDP --ddp-buckets-mib 25,100 --steps 4';
+const int4 =
+  '--quantization Int4 --gradients bfloat16 --clip 1 --peers DDP,PowerSGD --ddp-buckets-mib 25,100 --steps 4';
 const halves = '--models gpt2,vit,resnet50 --memory-budgets 2618Mi,2670Mi,1477Mi';
 
 const named: readonly Item[] = [
@@ -45,6 +47,13 @@ const named: readonly Item[] = [
     `nodes --model qwen3 ${twoLevels}`,
     130,
     `nodes --model qwen3 --parameters ${tinyQwen} ${twoLevels}`,
+    { ...peft, timeoutSeconds: 600 },
+  ),
+  bench(
+    'ddp-qwen3-int4',
+    `nodes --model qwen3 --cases 2x2:4,2x2:8 ${int4}`,
+    130,
+    `nodes --model qwen3 --parameters ${tinyQwen} --cases 2x1:8 ${int4}`,
     { ...peft, timeoutSeconds: 600 },
   ),
   bench(
@@ -80,6 +89,7 @@ const named: readonly Item[] = [
   bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --memory-budget 12Gi', 16, '', { imports: [] }),
   tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),
   tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
+  tests('quantization', /^block quantization/, 120),
   tests('attention', /^cuDNN attention/, 240),
   tests('restarts', /share a GPU @gpu are (bitwise identical|reproducible)/, 600, { minMemoryGiB: 20 }),
   tests('sharding', /equal those of an unsharded run/, 360, { minMemoryGiB: 20 }),

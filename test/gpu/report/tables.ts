@@ -13,6 +13,7 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'memory budget': { one: ['memory-budget'] },
   'all-reduce': { one: ['collectives'], several: ['all-reduce'] },
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
+  'quantized communication': { one: ['quantization', 'two-levels'] },
   'packed and sliding-window attention': { one: ['attention'] },
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
@@ -79,6 +80,7 @@ const fastestOf = <T extends { windowSeconds: number }>(all: T[]) =>
 
 const titles: Readonly<Record<string, string>> = {
   qwen3: 'Qwen3-1.7B',
+  'qwen3-int4': 'Qwen3-1.7B with Int4',
   gpt2: 'GPT-2 124M',
   vit: 'ViT-B/16',
   resnet50: 'ResNet-50',
@@ -161,11 +163,12 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   ddp: {
-    items: ['ddp-qwen3', 'ddp-gpt2', 'ddp-alexnet'],
+    items: ['ddp-qwen3', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
     header: ['case', 'Gbit/s', 'Hayate, ms', "PyTorch's best, ms", 'ratio'],
     rows: (figures: Nodes[], item) =>
       figures.map(({ nodes, ranksPerNode, bitsPerSecond, hayate: [ours], pytorch }) => {
-        const [theirs] = pytorch.filter(({ strategy }) => strategy !== 'alone').sort((a, b) => a.seconds - b.seconds);
+        const peers = pytorch.filter(({ strategy }) => strategy !== 'alone' && strategy !== 'PowerSGD');
+        const [theirs] = peers.sort((a, b) => a.seconds - b.seconds);
         return [
           `${titles[item.replace('ddp-', '')]}, ${nodes} × ${ranksPerNode} ranks`,
           (bitsPerSecond / 1e9).toFixed(1),

@@ -12,7 +12,7 @@ type Term = string | undefined;
 
 interface Message {
   content: Content;
-  offset: number;
+  label: number;
   length: number;
   /** Reads the current contents of the sender's buffer. */
   read: () => Term[];
@@ -61,13 +61,15 @@ class Rank {
       case 'send': {
         const waiting = step.to.map((to) => queues[this.#rank]![to]!);
         if (waiting.some((queue) => queue.length >= capacity)) return false;
-        for (const queue of waiting) queue.push({ content: step.content, offset, length, read: own });
+        for (const queue of waiting)
+          queue.push({ content: step.content, label: step.label ?? offset, length, read: own });
         return true;
       }
       case 'receive': {
         const message = queues[step.from]![this.#rank]!.shift();
         if (message === undefined) return false;
-        assert.deepEqual([message.content, message.offset, message.length], [step.content, offset, length]);
+        const { content, label = offset } = step;
+        assert.deepEqual([message.content, message.label, message.length], [content, label, length]);
         if (step.content === 'sum') this.numbers.splice(offset, length, ...message.read());
         else this.#received[step.from] = message.read();
         return true;
@@ -177,6 +179,32 @@ describe('the phases of two-shot', () => {
         },
       ),
     );
+  });
+});
+
+describe('an all-to-all', () => {
+  it('delivers row j of each rank to rank j under any interleaving, and changes nothing else', () => {
+    const lengths = fc.integer({ min: 1, max: 400 });
+    const property = fc.property(shapes, lengths, fc.infiniteStream(fc.nat()), (shape, length, order) => {
+      const { worldSize, ranksPerHost } = shape;
+      const hosts = worldSize / ranksPerHost;
+      const groups = Array.from({ length: worldSize }, (_, rank) => groupOf(rank, worldSize, 'betweenPods', hosts));
+      const rowOf = (rank: number, row: number) => Array.from({ length }, (_, at) => `${rank} ${row} ${at}`);
+      const initialRows = (rank: number) => Array.from({ length: 2 * hosts }, (_, row) => rowOf(rank, row));
+      const ranks = groups.map((group, rank) => {
+        const sharded = { phase: 'all-to-all', group, rowElements: length } as const;
+        const running = new Rank('two-shot', { ...shape, rank, elements: length, sharded });
+        running.numbers.splice(0, Infinity, ...initialRows(rank).flat());
+        return running;
+      });
+      interleave(ranks, order);
+      for (const [rank, group] of groups.entries()) {
+        const own = group.indexOf(rank);
+        const received = group.map((sender) => rowOf(sender, sender === rank ? hosts + own : own));
+        assert.deepEqual(ranks[rank]!.numbers, [...initialRows(rank).slice(0, hosts), ...received].flat());
+      }
+    });
+    fc.assert(property, { numRuns: 30 });
   });
 });
 

@@ -1,4 +1,4 @@
-import { type AllReducePlan, bucketBytes, type Collective, type ScheduledBucket } from '../types.ts';
+import { type AllReducePlan, bucketBytes, type Collective, type ScheduledBucket, shardedSentBytes } from '../types.ts';
 import { programOf } from './program.ts';
 
 export type SentBytes = Readonly<Partial<Record<Collective, number>>>;
@@ -16,10 +16,9 @@ export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: 
 function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllReducePlan, rank: number): number {
   const { collective, shards, elements, elementBytes = 4 } = bucket;
   if (worldSize === 1 || elements === 0) return 0;
-  const ring = (ranks: number) => ((ranks - 1) * bucketBytes(bucket)) / ranks;
-  if (shards !== undefined) return ring(shards);
+  if (shards !== undefined) return shardedSentBytes(bucket);
   // NCCL does not tell which algorithm it chose. These are the bytes of a ring, by which it defines bus bandwidth.
-  if (collective === 'nccl') return 2 * ring(worldSize);
+  if (collective === 'nccl') return (2 * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
   const shape = { elements, chunkElements: elements, rank, worldSize, ranksPerHost };
   const program = programOf(collective, shape);
   return program.reduce(

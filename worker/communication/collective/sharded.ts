@@ -1,6 +1,6 @@
 /**
- * The two phases of a two-shot all-reduce as separate collectives. A reduce-scatter leaves the sum in this rank's row,
- * in the order of a tree over the group. An all-gather copies that row to the others.
+ * The collectives of a sharded step. A reduce-scatter leaves the sum in this rank's row, in the order of a tree over
+ * the group. An all-gather copies that row to the others. An all-to-all exchanges rows without adding them.
  */
 
 import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';
@@ -17,6 +17,22 @@ export function program(
       return [
         { kind: 'send', to, content: 'sum', ...chunkOf(rank) },
         ...from.map((owner): Step => ({ kind: 'receive', from: owner, content: 'sum', ...chunkOf(owner) })),
+      ];
+    }
+    if (phase === 'all-to-all') {
+      const receivedOffset = (sender: number) => group.length * rowElements + chunkOf(sender).offset;
+      return [
+        ...to.map((owner): Step => ({ kind: 'send', to: [owner], content: 'sum', label: offset, ...chunkOf(owner) })),
+        ...from.map((sender): Step => {
+          return {
+            kind: 'receive',
+            from: sender,
+            content: 'sum',
+            label: offset,
+            offset: receivedOffset(sender),
+            length,
+          };
+        }),
       ];
     }
     const content = 'localGradient';

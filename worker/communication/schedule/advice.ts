@@ -8,15 +8,25 @@ export const maxWaitedShare = 0.25;
 /** A smaller gain in throughput is within the error of a prediction. */
 const minSpeedup = 1.1;
 
+/** Quantization changes the result, so it is recommended only for a larger gain. */
+export const minQuantizationSpeedup = 1.25;
+
+/** The settings that the advice may recommend. */
+export interface Remedies {
+  /** The engine can send gradients in bfloat16. */
+  bfloat16: boolean;
+  /** The bytes per value with `quantization: Int4`, if the engine implements it. */
+  int4Bytes?: number | undefined;
+}
+
 /**
  * Says what would speed up a job that is bound by the network between its nodes, and whether more nodes would.
  * Undefined for any other job.
- * @param hasBFloat16 the engine can send gradients in bfloat16
  */
 export function networkAdvice(
   operations: readonly Operation[],
   inputs: AllReduceInputs,
-  hasBFloat16: boolean,
+  { bfloat16, int4Bytes }: Remedies,
 ): string | undefined {
   const { buckets, worldSize, ranksPerHost = 1, constants } = inputs;
   const predict = (changes: Partial<AllReduceInputs>, changed = operations) =>
@@ -25,9 +35,11 @@ export function networkAdvice(
   if (worldSize <= ranksPerHost || waitedSeconds <= maxWaitedShare * seconds) return undefined;
 
   const isBetween = ({ level }: Bucket) => level !== 'withinPod';
-  const halved = buckets.map((each) =>
-    isBetween(each) && each.parts.length > 0 ? { ...each, elementBytes: 2 } : each,
-  );
+  const isQuantized = buckets.some(({ phase }) => phase === 'all-to-all');
+  const speedupWith = (elementBytes: number, applies: (bucket: Bucket) => boolean) => {
+    const smaller = buckets.map((each) => (isBetween(each) && applies(each) ? { ...each, elementBytes } : each));
+    return isQuantized ? 1 : seconds / predict({ buckets: smaller }).seconds;
+  };
   const passes = operations.filter(({ kind }) => kind === 'forward' || kind === 'backward');
   // Only the buffers of `Full` share memory between pods, because it crosses the network in every micro-batch.
   const crossesOnce = !buckets.some(({ level, region }) => level === 'betweenPods' && region !== undefined);
@@ -36,8 +48,10 @@ export function networkAdvice(
     betaSecondsPerByte: constants.betaSecondsPerByte / 2,
     allReduceTimes: constants.allReduceTimes?.map((time) => ({ ...time, bytes: 2 * time.bytes })),
   };
+  const int4Speedup = int4Bytes !== undefined && crossesOnce ? speedupWith(int4Bytes, () => true) : 1;
   const speedups = {
-    'communication.gradientPrecision: BFloat16': hasBFloat16 ? seconds / predict({ buckets: halved }).seconds : 1,
+    'communication.quantization: Int4': int4Speedup > minQuantizationSpeedup ? int4Speedup : 1,
+    'communication.gradientPrecision: BFloat16': bfloat16 ? speedupWith(2, ({ parts }) => parts.length > 0) : 1,
     'twice the gradientAccumulationSteps': crossesOnce ? (2 * seconds) / (seconds + computeSecondsOf(passes)) : 1,
     'twice the bandwidth': seconds / predict({ constants: faster }).seconds,
   };

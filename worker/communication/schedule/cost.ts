@@ -7,6 +7,7 @@ import {
   type Ranks,
   type RanksAndChunks,
   type ScheduledBucket,
+  shardedSentBytes,
 } from '../types.ts';
 
 /**
@@ -53,12 +54,12 @@ export function allReduceSeconds(
   }
 }
 
-/** Duration of a bucket's all-reduce, reduce-scatter or all-gather on idle links. */
+/** Duration of a bucket's collective on idle links. */
 export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks, constants: LinkConstants): number {
   const { level, shards = 1 } = bucket;
   if (level === undefined) return allReduceSeconds(bucket.collective, bucketBytes(bucket), ranks, constants);
   const { alphaSeconds, betaSecondsPerByte, localBetaSecondsPerByte, overheadSeconds, allReduceTimes } = constants;
-  const sentBytes = (1 - 1 / shards) * bucketBytes(bucket);
+  const sentBytes = shardedSentBytes(bucket);
   const reduction = bucket.phase === 'reduce-scatter' ? sentBytes * constants.gammaSecondsPerByte : 0;
   if (level === 'betweenPods')
     return (

@@ -117,11 +117,9 @@ describe('predictWorld', () => {
   it('predicts no exposed communication for a single rank', () => {
     const layers = [{ forwardSeconds: 1, backwardSeconds: 2, gradientBytes: mib }];
     const training = { ...trainingOf(layers), worldSize: 1 };
-    const { seconds, waitedSeconds, lowerBoundSeconds } = predictWorld(
-      layerOperations(layers, training),
-      training,
-      false,
-    );
+    const { seconds, waitedSeconds, lowerBoundSeconds } = predictWorld(layerOperations(layers, training), training, {
+      bfloat16: false,
+    });
     assert.deepEqual([seconds, waitedSeconds, lowerBoundSeconds], [3, 0, 3]);
   });
 });

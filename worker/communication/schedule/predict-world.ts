@@ -1,5 +1,5 @@
 import { bucketBytes } from '../types.ts';
-import { networkAdvice } from './advice.ts';
+import { networkAdvice, type Remedies } from './advice.ts';
 import { type AllReduceInputs, planAllReduce } from './plan.ts';
 import {
   computeSecondsOf,
@@ -29,7 +29,7 @@ export interface PredictedWorld extends PredictedStep {
 export function predictWorld(
   operations: readonly Operation[],
   inputs: AllReduceInputs,
-  hasBFloat16: boolean,
+  remedies: Remedies,
 ): PredictedWorld {
   const { constants, worldSize, buckets } = inputs;
   const plan = planAllReduce(inputs);
@@ -49,6 +49,6 @@ export function predictWorld(
       : lowerBoundForLink(layers, plan, constants, computeSecondsOf(work.get(0) ?? [])),
     fifoSeconds: predictUpdate(operations, fifo, constants).seconds,
     serialSeconds: predictUpdate(withoutOverlap(operations), fifo, constants).seconds,
-    advice: networkAdvice(operations, inputs, hasBFloat16),
+    advice: networkAdvice(operations, inputs, remedies),
   };
 }

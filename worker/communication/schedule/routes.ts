@@ -1,6 +1,6 @@
 import { chunks } from '../collective/chunks.ts';
 import type { Chunk } from '../collective/step.ts';
-import { type AllReducePlan, bucketWords, type LinkConstants } from '../types.ts';
+import { type AllReducePlan, bucketRows, bucketWords, type LinkConstants } from '../types.ts';
 import { hasTwoLevels } from './sharding.ts';
 
 /** A range of a bucket, or of each of its rows, in words, that one channel reduces without preemption. */
@@ -43,7 +43,8 @@ export function planRoutes(
   // A slow transfer between pods must not hold up one within a pod, so the levels get separate channels.
   const localChannels = hasTwoLevels(buckets) ? channels >> 1 : 0;
   return buckets.map((bucket): Route => {
-    const [{ id, collective, level, shards = 1 }, elements] = [bucket, bucketWords(bucket)];
+    const { id, collective, level } = bucket;
+    const elements = bucketWords(bucket);
     const bytes = 4 * elements;
     if (worldSize === 1 || elements === 0 || (collective === 'one-shot' && bytes <= remainingBytes)) {
       remainingBytes -= bytes;
@@ -54,7 +55,8 @@ export function planRoutes(
     const parallel = Math.min(usable, Math.ceil(bytes / minParallelSliceBytes));
     // Nothing preempts the collectives of a sharded step.
     const count = level === undefined ? Math.max(Math.ceil(bytes / sliceBytes), parallel) : parallel;
-    const slices = chunks(0, elements / shards, Math.ceil(elements / shards / count / 16) * 16);
+    const rowWords = elements / bucketRows(bucket);
+    const slices = chunks(0, rowWords, Math.ceil(rowWords / count / 16) * 16);
     return { by: 'channels', slices: slices.map((slice, i) => ({ ...slice, channel: first + ((id + i) % usable) })) };
   });
 }

@@ -3,7 +3,7 @@ import { alignment, type Bucket, type Level } from '../types.ts';
 /*
  * Buckets of a sharded step. See docs/design/communication.md.
  *
- * A reduce-scatter or all-gather runs at one level: among the ranks of a pod, or among the ranks that have the same
+ * A collective with a phase runs at one level: among the ranks of a pod, or among the ranks that have the same
  * place in their pods. Its bucket is a matrix with one row for each of them, so all ranks run the same code.
  */
 

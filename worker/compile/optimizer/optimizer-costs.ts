@@ -43,16 +43,23 @@ export function optimizerCosts({ optimizer, graph, buckets, sharding, extraBytes
   return costs;
 }
 
-function describeSharding({ kind, shards, frozenShards }: PlannedSharding, buckets: readonly Bucket[]): string {
-  const copy =
-    frozenShards === 1
-      ? 'each rank keeps a working copy'
-      : kind === 'Hybrid'
-        ? 'each pod keeps a working copy'
-        : 'weights are all-gathered for each use';
+function describeSharding(sharding: PlannedSharding, buckets: readonly Bucket[]): string {
+  const { kind, shards } = sharding;
+  const state = `the weights and the optimizer state are sharded over ${shards} ranks`;
+  return `${kind} sharding: ${state}, and ${describeWorkingCopy(sharding)}${describeCrossing(sharding, buckets)}`;
+}
+
+function describeWorkingCopy({ kind, frozenShards }: PlannedSharding): string {
+  if (frozenShards === 1) return 'each rank keeps a working copy';
+  return kind === 'Hybrid' ? 'each pod keeps a working copy' : 'weights are all-gathered for each use';
+}
+
+function describeCrossing({ kind, quantizedBits }: PlannedSharding, buckets: readonly Bucket[]): string {
+  if (quantizedBits !== undefined)
+    return `; gradients and updates cross the network in ${quantizedBits} bits once per update, and each pod keeps float32 master weights`;
   const crossing = buckets.filter(({ level, phase }) => level === 'betweenPods' && phase === 'reduce-scatter');
+  if (crossing.length === 0) return '';
   const precision = crossing.some(({ elementBytes }) => elementBytes === 2) ? 'bfloat16' : 'float32';
   const when = kind === 'Full' ? 'in every micro-batch' : 'once per update';
-  const network = crossing.length === 0 ? '' : `; ${precision} gradients and the weights cross the network ${when}`;
-  return `${kind} sharding: the weights and the optimizer state are sharded over ${shards} ranks, and ${copy}${network}`;
+  return `; ${precision} gradients and the weights cross the network ${when}`;
 }

@@ -90,6 +90,15 @@ export function writingWork({ calls, values, results, updates }: Computation, tr
   return { flops: 0, bytes: traffic * written.reduce((sum, id) => sum + tensorBytes(values[id]!), 0), kind: 'fused' };
 }
 
+/** Quantizing reads its float32 values twice, and dequantizing produces them once. */
+export function roundingWork({ calls, values }: Computation): KernelWork[] {
+  return calls.flatMap(({ kernel, inputs, outputs }): KernelWork[] => {
+    const bytesOf = (id: unknown) => tensorBytes(values[Number(id)]!);
+    if (kernel === 'QuantizeBlocks') return [{ flops: 0, bytes: 2 * bytesOf(inputs['x']), kind: 'fused' }];
+    return kernel === 'DequantizeBlocks' ? [{ flops: 0, bytes: bytesOf(outputs[0]), kind: 'fused' }] : [];
+  });
+}
+
 /** The kernels of a forward pass, and those of them that the backward pass runs again. */
 export interface RecomputedWork {
   forward: readonly KernelWork[];

@@ -35,18 +35,21 @@ export interface WeightGroup {
 export interface WeightGathers {
   /** Each sharded weight is in one of them. */
   groups: readonly WeightGroup[];
-  /** Those of the training graph. */
+  /** The values of the training graph. */
   values: Graph['values'];
   forwardSegments: number | undefined;
 }
+
+/** Each stage awaits the collective of the previous one, and starts the next. */
+export type Stages = readonly (readonly Action[])[];
 
 export interface AllGather {
   /** See {@link WeightGroup.segment}. */
   segment: number;
   /** The first segment that needs the result. */
   neededBy: number;
-  /** Each stage awaits the collective of the previous one, and starts the next. The last copies the result out. */
-  stages: readonly (readonly Action[])[];
+  /** The last stage copies the result out. */
+  stages: Stages;
   /** Set if the first collective has a buffer of its own, so that it need not wait for an earlier group. */
   startsEarly?: boolean;
 }
@@ -63,31 +66,59 @@ export function shardableWeights({ variables, constants, values, nodes }: Graph,
   return new Set(large.map(({ name }) => name));
 }
 
+/** When a stage of an all-gather runs. See {@link scheduleGathers}. */
+interface TimedStage {
+  actions: readonly Action[];
+  /** The stage runs before the segment that uses the weights of this wave. Negative before the first. */
+  wave: number;
+  /** Among the stages of one wave, lower values run first. */
+  precedence: number;
+}
+
+const beforeFirstWave = -1;
+const beforeOtherStages = -1;
+
 /**
- * The actions before each of the segments 0 to `last`, and so the launch order. The stages form a pipeline: before a
- * segment, its own weights are copied out, those of the next one start their last collective, and those of the one
- * after that their first. So each level needs memory for only one segment, and both links stay busy.
+ * The actions before each of the segments 0 to `last`, and so the launch order. The all-gathers of one segment are a
+ * wave, and waves form a pipeline, so that each level needs memory for only one of them and both links stay busy:
  *
- * With one level, all-gathers that start early are launched at once. With two they cannot be: NCCL starts the kernels
- * of concurrent communicators in launch order, so the first segment would wait for the weights of the last.
+ * | before the segment of | between pods | within the pod | copied out |
+ * | --------------------- | ------------ | -------------- | ---------- |
+ * | wave 0                | 0, 1 and 2   | 0 and 1        | 0          |
+ * | wave 1                | 3            | 2              | 1          |
+ * | wave 2                | 4            | 3              | 2          |
+ *
+ * Within a row, stages run from right to left, since each frees the buffer that the one to its left fills. An
+ * all-gather that starts early has a buffer of its own, so its first stage precedes them. With one level, all such
+ * all-gathers are launched at once. With two they cannot be: NCCL starts the kernels of concurrent communicators in
+ * launch order, so the first segment would wait for the weights of the last.
  */
 export function scheduleGathers(gathers: readonly AllGather[], last: number): Action[][] {
-  const ticks = [...Map.groupBy(gathers, ({ segment }) => segment).values()];
-  const timed = ticks.flatMap((group, at) =>
-    group.flatMap(({ stages, startsEarly }) =>
-      stages.map((actions, stage) => {
-        const lead = stages.length - 1 - stage;
-        if (stage > 0 || !startsEarly) return { actions, tick: at - lead, order: lead };
-        return { actions, tick: lead === 1 ? -1 : at - lead, order: -1 };
-      }),
-    ),
-  );
+  const waves = [...Map.groupBy(gathers, ({ segment }) => segment).values()];
+  const timed = waves.flatMap((members, wave) => members.flatMap((gather) => timeStages(gather, wave)));
   const before = Array.from({ length: last + 1 }, (): Action[] => []);
-  for (const { actions, tick } of timed.toSorted((a, b) => a.tick - b.tick || a.order - b.order)) {
-    const waiting = ticks.slice(tick).flatMap((group) => group.map(({ neededBy }) => neededBy));
-    before[tick < 0 ? 0 : Math.min(last, ...waiting)]!.push(...actions);
+  for (const { actions, wave } of timed.toSorted((a, b) => a.wave - b.wave || a.precedence - b.precedence)) {
+    const waitingSegments = waves.slice(wave).flatMap((members) => members.map(({ neededBy }) => neededBy));
+    const segment = wave < 0 ? 0 : Math.min(last, ...waitingSegments);
+    before[segment]!.push(...actions);
   }
   return before;
+}
+
+function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedStage[] {
+  const collectives = stages.length - 1;
+  return stages.map((actions, stage) => {
+    const wavesAhead = collectives - stage;
+    if (stage > 0 || !startsEarly) return { actions, wave: ownWave - wavesAhead, precedence: wavesAhead };
+    const wave = collectives === 1 ? beforeFirstWave : ownWave - wavesAhead;
+    return { actions, wave, precedence: beforeOtherStages };
+  });
+}
+
+/** Chains two lists of stages. The last stage of `first` continues with the first stage of `second`. */
+export function joinStages(first: Stages, second: Stages): Stages {
+  const joint = [...(first.at(-1) ?? []), ...(second[0] ?? [])];
+  return [...first.slice(0, -1), joint, ...second.slice(1)];
 }
 
 /**
@@ -111,20 +142,21 @@ export function gatherStages(
   return stages;
 }
 
-export function shardsOf({ packing, type }: WeightGroup, copies: ShardCopies): LocalId {
+export function shardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
 
 /** The stages of one use of a group. They define those of its weights that the outliner's graph has. */
 export function useStages(outliner: Outliner, group: WeightGroup): Action[][] {
-  const { packing, layer, workingCopy, perUse } = group;
+  const { packing, type, layer, workingCopy, perUse } = group;
   const rowOf = (copies: ShardCopies) =>
     workingCopy === undefined ? shardsOf(group, copies) : copies.use(workingCopy);
   const stages = gatherStages(outliner, perUse, rowOf, false);
   const copies = new ShardCopies(outliner.step);
-  for (const [{ name }, tensor] of copies.unpack(packing, copies.use(perUse.at(-1)?.value ?? workingCopy!))) {
+  const gathered = copies.use(perUse.at(-1)?.value ?? workingCopy!);
+  for (const [{ name }, tensor] of copies.unpack(packing, gathered)) {
     const value = outliner.sharded.get(name);
-    if (value !== undefined) copies.saved.set(value, tensor);
+    if (value !== undefined) copies.saved.set(value, copies.convert(tensor, type));
   }
   const outputs = [...copies.saved.keys()];
   if (outputs.length > 0) stages[perUse.length]!.push(outliner.addNode(copies, { role: 'copy', layer }, outputs));

@@ -76,6 +76,8 @@ export function estimateSegmentBytes(
     } else {
       for (const id of inputs) {
         if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
+        // Quantization reads its input twice: for the scales, and for the levels.
+        if (call.kernel === 'QuantizeBlocks') store(id, stage);
         read(id, stage);
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));

@@ -28,6 +28,8 @@ export interface GradientExchange<Segment = SegmentBuilder> {
   readonly residents: readonly Resident[];
   /** The next step applies the gradients. */
   readonly isDeferred: boolean;
+  /** Set if gradients are quantized. See `Resident`. */
+  readonly roundingError?: ValueId | undefined;
   /** Reads this rank's results, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
   /** Makes the segments hand over their gradients. Returns the actions after each, and the values that those read. */

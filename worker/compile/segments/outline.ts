@@ -2,7 +2,13 @@ import { type EngineSettings, segmentKernel } from '../../engine/engine.ts';
 import { type Graph, inputsOf, type Node, type Role, type ValueId, type Variable } from '../../graph/graph.ts';
 import { cpuSlowdown, type Partition, partition, repeatedSegmentCount, segmentCount } from '../../graph/partition.ts';
 import type { Action } from '../../memory/event.ts';
-import { compiledCosts, type KernelWork, type RecomputedWork, writingWork } from '../recomputation/costs.ts';
+import {
+  compiledCosts,
+  type KernelWork,
+  type RecomputedWork,
+  roundingWork,
+  writingWork,
+} from '../recomputation/costs.ts';
 import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { chunkBarriers } from '../rewrites/chunk-loss.ts';
@@ -171,7 +177,10 @@ export class Outliner {
     // The results of a forward or backward segment count as the work of its kernels.
     const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
     const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
-    this.work.push([writingWork(written, trafficPerWrittenByte[optimizes ? 'update' : 'copy'])]);
+    this.work.push([
+      writingWork(written, trafficPerWrittenByte[optimizes ? 'update' : 'copy']),
+      ...roundingWork(written),
+    ]);
     return { kind: 'run', node: id };
   }
 

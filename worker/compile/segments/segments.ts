@@ -18,7 +18,8 @@ import {
 import { type OutlineOptions, Outliner } from './outline.ts';
 import { fill, SegmentBuilder } from './segment-builder.ts';
 import { ShardCopies } from './sharded-buffer.ts';
-import { ShardedStep, type ShardingOptions } from './sharded-step.ts';
+import type { ShardingOptions } from './sharded-gradients.ts';
+import { ShardedStep } from './sharded-step.ts';
 import { WeightUpdates } from './weight-updates.ts';
 
 /*
@@ -153,12 +154,12 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
 
   const { uploads, runs } = outliner.link(segments, outputs);
   const before = exchange.receive(segments);
+  const reported = [loss, updates.squaredNorm, exchange.roundingError].filter((value) => value !== undefined);
   return [
     { kind: 'optimizerScalars', value: updates.scalars, isDeferred },
     ...uploads,
     ...runs.flatMap((run, at) => [...before[at]!, run, ...after[at]!]),
-    { kind: 'read', value: loss },
-    ...(updates.squaredNorm === undefined ? [] : [{ kind: 'read', value: updates.squaredNorm } as const]),
+    ...reported.map((value): Action => ({ kind: 'read', value })),
   ];
 }
 

@@ -1,11 +1,12 @@
 import { rowElements, shardElements } from '../../communication/schedule/sharding.ts';
-import type { Bucket, Level } from '../../communication/types.ts';
-import type { ElementType } from '../../engine/computation.ts';
+import { type Bucket, bucketRows, type Level } from '../../communication/types.ts';
+import { type ElementType, elementBytes } from '../../engine/computation.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import type { ValueId } from '../../graph/graph.ts';
+import type { Resident, ValueId } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import { submissions, waits } from './gradient-buffers.ts';
 import { fill, type LocalId, SegmentBuilder } from './segment-builder.ts';
+import type { StepValues } from './step-values.ts';
 
 /*
  * The layout of sharded tensors in the buffers of collectives. With g ranks in each of h pods, rank r owns shard r of a
@@ -31,12 +32,18 @@ export interface Packing<Member> {
   columns: number;
 }
 
-/** The operand of one reduce-scatter or all-gather. */
-export interface ShardedBuffer {
+/** The operand of one collective. */
+export interface BucketBuffer {
   value: ValueId;
   bucket: Bucket;
+}
+
+/** The operand of a collective at one level. */
+export interface ShardedBuffer extends BucketBuffer {
   axis: Axis;
 }
+
+type BucketPurpose = Pick<Bucket, 'phase' | 'layer' | 'parts' | 'repeats'>;
 
 interface Shaped {
   shape: readonly number[];
@@ -49,7 +56,8 @@ export function shardsOver(axes: readonly Axis[]): number {
 export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: readonly Axis[]): Packing<Member> {
   let columns = 0;
   const members = tensors.map((member) => {
-    const [offset, length] = [columns, shardElements(elementsOf(member.shape), shardsOver(axes))];
+    const offset = columns;
+    const length = shardElements(elementsOf(member.shape), shardsOver(axes));
     columns += length;
     return { member, offset, length };
   });
@@ -57,12 +65,79 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
 }
 
 /** A collective is deferred if it belongs to an optimizer update, and not to a micro-batch. */
-export function submit({ value, bucket }: Omit<ShardedBuffer, 'axis'>, isDeferred = false): Action[] {
+export function submit({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return submissions({ value, buckets: [{ bucket, first: 0 }] }, isDeferred);
 }
 
-export function wait({ value, bucket }: Omit<ShardedBuffer, 'axis'>, isDeferred = false): Action[] {
+export function wait({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return waits({ value, buckets: [{ bucket, first: 0 }] }, !isDeferred);
+}
+
+/** Allocates the buckets and the other resident tensors of a sharded step. */
+export class ShardedBuffers {
+  readonly buckets: Bucket[] = [];
+  readonly residents: Resident[] = [];
+  readonly #step: StepValues;
+  readonly #regions = new Map<string, number>();
+
+  constructor(step: StepValues) {
+    this.#step = step;
+  }
+
+  /** The levels that have more than one rank. */
+  addAxes({ worldSize, ranksPerPod }: { worldSize: number; ranksPerPod: number }): Axis[] {
+    const levels = [
+      { level: 'withinPod', size: ranksPerPod, stride: 1 },
+      { level: 'betweenPods', size: worldSize / ranksPerPod, stride: ranksPerPod },
+    ] as const;
+    return levels.flatMap(({ level, size, stride }) => {
+      if (size === 1) return [];
+      const index = this.#step.add({ shape: [], type: 'i32' }, 'int32');
+      this.residents.push({ kind: 'groupRank', value: index, size, stride });
+      return [{ level, size, index }];
+    });
+  }
+
+  /** @param region names memory that buffers of this level share. Without it, the buffer keeps its contents. */
+  add(
+    { axes, columns }: Packing<unknown>,
+    axis: Axis,
+    purpose: BucketPurpose,
+    type: ElementType,
+    region?: string,
+  ): ShardedBuffer {
+    const innerAxes = axes.slice(axes.indexOf(axis) + 1);
+    return this.addRows(columns * shardsOver(innerAxes), axis, purpose, type, region);
+  }
+
+  /** Like {@link add}, for rows of any layout. */
+  addRows(rowLength: number, axis: Axis, purpose: BucketPurpose, type: ElementType, region?: string): ShardedBuffer {
+    const { phase, layer, parts, repeats } = purpose;
+    const { level, size: shards } = axis;
+    const elements = rowLength * bucketRows({ phase, shards });
+    const fields = { layer, elements, parts, phase, level, shards, ...(repeats !== undefined && { repeats }) };
+    return { ...this.addBucket(fields, type, region && `${region} ${level}`), axis };
+  }
+
+  addBucket(fields: Omit<Bucket, 'id'>, type: ElementType, regionName?: string): BucketBuffer {
+    const region = regionName === undefined ? {} : { region: this.#regionNamed(regionName) };
+    const bucket = { ...fields, ...region, id: this.buckets.length, elementBytes: elementBytes[type] };
+    const value = this.#step.add({ shape: [fields.elements], type });
+    this.buckets.push(bucket);
+    this.residents.push({ kind: 'gradients', value, ...region });
+    return { value, bucket };
+  }
+
+  addAccumulator(elements: number, kind: 'accumulator' | 'roundingError' = 'accumulator'): ValueId {
+    const value = this.#step.add({ shape: [elements], type: 'f32' });
+    this.residents.push({ kind, value });
+    return value;
+  }
+
+  #regionNamed(name: string): number {
+    if (!this.#regions.has(name)) this.#regions.set(name, this.#regions.size);
+    return this.#regions.get(name)!;
+  }
 }
 
 /** A segment that moves tensors into and out of sharded buffers. */
@@ -70,7 +145,7 @@ export class ShardCopies extends SegmentBuilder {
   /** Packs one whole tensor per member. */
   pack<Member>(packing: Packing<Member>, tensorOf: (member: Member) => LocalId): LocalId {
     const matrices = packing.members.map(({ member }) => this.#toMatrix(tensorOf(member), packing.axes));
-    return this.#sideBySide(packing, matrices, shardsOver(packing.axes), 'f32');
+    return this.sideBySide(matrices, shardsOver(packing.axes), packing.columns, 'f32');
   }
 
   /** The whole tensor of each member. */
@@ -87,7 +162,7 @@ export class ShardCopies extends SegmentBuilder {
   /** Packs this rank's shard of each member into one row. */
   packShards<Member>(packing: Packing<Member>, shardOf: (member: Member) => LocalId, type: ElementType): LocalId {
     const shards = packing.members.map(({ member, length }) => this.#reshape(shardOf(member), [1, length]));
-    return this.#sideBySide(packing, shards, 1, type);
+    return this.sideBySide(shards, 1, packing.columns, type);
   }
 
   /** This rank's shard of a whole tensor. */
@@ -96,19 +171,41 @@ export class ShardCopies extends SegmentBuilder {
   }
 
   ownRow(packed: LocalId, { size, index }: Axis): LocalId {
-    const x = this.#rows(packed, size);
+    const x = this.rows(packed, size);
     const { shape, type } = this.typeOf(x);
     return this.call('Row', { x, index: this.use(index) }, { shape: shape.slice(1), type });
   }
 
-  /** Overwrites this rank's row of a buffer. `row` must have its element type. */
+  /** Overwrites this rank's row of a buffer. */
   setOwnRow({ value, axis }: ShardedBuffer, row: LocalId): void {
-    const x = this.#rows(this.use(value), axis.size);
-    const inputs = { x, row: this.#rows(row, 1), index: this.use(axis.index) };
+    const x = this.rows(this.use(value), axis.size);
+    const converted = this.convert(row, this.typeOf(x).type);
+    const inputs = { x, row: this.rows(converted, 1), index: this.use(axis.index) };
     this.assign(value, this.call('UpdateRow', inputs, this.typeOf(x)));
   }
 
-  #sideBySide({ columns }: Packing<unknown>, matrices: readonly LocalId[], rows: number, type: ElementType): LocalId {
+  /** What an all-to-all has received from each rank, as matrices of one row. */
+  receivedRows({ value, axis: { size } }: ShardedBuffer): LocalId[] {
+    const matrix = this.rows(this.use(value), 2 * size);
+    const rowShape = this.typeOf(matrix).shape.with(0, 1);
+    return Array.from({ length: size }, (_, sender) => this.#slice(matrix, [size + sender, 0], rowShape));
+  }
+
+  convert(x: LocalId, type: ElementType): LocalId {
+    return this.typeOf(x).type === type ? x : this.call('Identity', { x }, { ...this.typeOf(x), type });
+  }
+
+  /** Reshapes to a matrix. */
+  rows(x: LocalId, rows: number): LocalId {
+    return this.#reshape(x, [rows, elementsOf(this.typeOf(x).shape) / rows]);
+  }
+
+  columns(matrix: LocalId, first: number, count: number): LocalId {
+    return this.#slice(matrix, [0, first], this.typeOf(matrix).shape.with(1, count));
+  }
+
+  /** Joins the rows of matrices, pads them with zeros to `columns`, and flattens the result. */
+  sideBySide(matrices: readonly LocalId[], rows: number, columns: number, type: ElementType): LocalId {
     const unused = matrices.reduce((left, x) => left - this.typeOf(x).shape[1]!, columns);
     const tensors = [...matrices, ...(unused > 0 ? [fill(this, [rows, unused], 0)] : [])].map((x) =>
       this.call('Identity', { x }, { ...this.typeOf(x), type }),
@@ -118,7 +215,8 @@ export class ShardCopies extends SegmentBuilder {
 
   /** One row per shard, in the order of a buffer. */
   #toMatrix(tensor: LocalId, axes: readonly Axis[]): LocalId {
-    const [elements, shards] = [elementsOf(this.typeOf(tensor).shape), shardsOver(axes)];
+    const elements = elementsOf(this.typeOf(tensor).shape);
+    const shards = shardsOver(axes);
     const shape = [shards, shardElements(elements, shards)];
     const padding = { paddings: [[0, elementsOf(shape) - elements]], constantValue: 0 };
     const matrix =
@@ -134,10 +232,6 @@ export class ShardCopies extends SegmentBuilder {
     const { shape } = this.typeOf(matrix);
     const x = this.#reshape(matrix, [...axes.map(({ size }) => size), shape[1]!]);
     return this.#call('Transpose', x, shape, { perm: [1, 0, 2] });
-  }
-
-  #rows(x: LocalId, rows: number): LocalId {
-    return this.#reshape(x, [rows, elementsOf(this.typeOf(x).shape) / rows]);
   }
 
   #slice(x: LocalId, begin: readonly number[], size: readonly number[]): LocalId {

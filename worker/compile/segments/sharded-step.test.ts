@@ -1,23 +1,25 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { bucketBytes } from '../../communication/types.ts';
+import { shardedSentBytes } from '../../communication/types.ts';
 import type { Event } from '../../memory/event.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { type PlannedTraining, planTraining } from '../build.ts';
 import { estimatedTarget } from '../plan-target.ts';
 
-const [layers, units] = [6, 192];
+const [layers, units] = [6, 384];
 
-const settings = fc.record({
+const combinations = fc.record({
   sharding: fc.constantFrom('Optimizer', 'Hybrid', 'Full'),
   pods: fc.integer({ min: 2, max: 4 }),
   ranksPerPod: fc.integer({ min: 1, max: 3 }),
   accumulation: fc.constantFrom(1, 2, 4),
   gradientType: fc.constantFrom('f32', 'bf16'),
+  quantizedBits: fc.constantFrom(undefined, 4, 8),
   regathered: fc.constantFrom(0, 0.5, 1),
   /** Every other layer is frozen, as with LoRA. */
   hasFrozen: fc.boolean(),
 });
+const settings = combinations.map((each) => (each.sharding === 'Full' ? { ...each, quantizedBits: undefined } : each));
 type Setting = typeof settings extends fc.Arbitrary<infer T> ? T : never;
 
 function plan({ pods, ranksPerPod, accumulation, hasFrozen, ...options }: Setting): Promise<PlannedTraining> {
@@ -58,19 +60,21 @@ const launchesOf = (events: readonly Event[]) =>
 const check = (assertion: (planned: PlannedTraining, setting: Setting) => void) =>
   fc.assert(
     fc.asyncProperty(settings, async (setting) => assertion(await plan(setting), setting)),
-    { numRuns: 20 },
+    { numRuns: 30 },
   );
 
 describe('the plan of a sharded step', function () {
   this.timeout(120_000);
 
   it('sends each trained weight and its gradient between pods once per update, unless it is Full', () =>
-    check((planned, { sharding, pods, ranksPerPod, accumulation, gradientType, hasFrozen }) => {
+    check((planned, { sharding, pods, ranksPerPod, accumulation, gradientType, quantizedBits, hasFrozen }) => {
       const launched = launchesOf(updateOf(planned, accumulation)).map((id) => planned.buckets[id]!);
       const between = launched.filter(({ level }) => level === 'betweenPods');
-      const podBytes = ranksPerPod * (1 - 1 / pods) * between.reduce((sum, bucket) => sum + bucketBytes(bucket), 0);
+      const podBytes = ranksPerPod * between.reduce((sum, bucket) => sum + shardedSentBytes(bucket), 0);
       const trained = (layers * units ** 2) / (hasFrozen ? 2 : 1);
-      const once = (1 - 1 / pods) * trained * (2 + (gradientType === 'f32' ? 4 : 2));
+      const exactBytes = 2 + (gradientType === 'f32' ? 4 : 2);
+      const bytesPerWeight = quantizedBits === undefined ? exactBytes : 2 * (quantizedBits / 8 + 2 / 64);
+      const once = (1 - 1 / pods) * trained * bytesPerWeight;
       if (sharding === 'Full') assert.ok(podBytes >= 0.999 * accumulation * once);
       else assert.ok(Math.abs(podBytes / once - 1) < 0.001, `${podBytes} bytes instead of ${once}`);
       const sums = launched.filter(({ level, phase }) => level === 'withinPod' && phase === 'reduce-scatter');
@@ -92,7 +96,7 @@ describe('the plan of a sharded step', function () {
     }));
 
   it('overlaps both passes with the network, and returns the weights in the order of the forward pass', () =>
-    check((planned, { accumulation }) => {
+    check((planned, { accumulation, quantizedBits }) => {
       const { graph, buckets } = planned;
       const events = updateOf(planned, accumulation);
       const between = (event: Event, phase: string) =>
@@ -107,8 +111,9 @@ describe('the plan of a sharded step', function () {
       );
       const lastArrival = forward.findLastIndex((event) => event.kind === 'await' && between(event, 'all-gather'));
       assert.ok(lastArrival > forward.findIndex(runs('forward')));
-      const firstSent = events.findIndex((event) => event.kind === 'submit' && between(event, 'reduce-scatter'));
-      assert.ok(firstSent < events.findLastIndex(runs('backward')));
+      const sending = quantizedBits === undefined ? 'reduce-scatter' : 'all-to-all';
+      const firstSent = events.findIndex((event) => event.kind === 'submit' && between(event, sending));
+      assert.ok(firstSent >= 0 && firstSent < events.findLastIndex(runs('backward')));
     }));
 
   it('launches the same collectives on a rank that validates a batch and on one that has none', () =>

@@ -1,7 +1,7 @@
-import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { shardElements, withVotes } from '../../communication/schedule/sharding.ts';
-import type { Bucket, Phase } from '../../communication/types.ts';
-import { type ElementType, elementBytes } from '../../engine/computation.ts';
+import type { Bucket } from '../../communication/types.ts';
+import type { QuantizedBits } from '../../engine/block-quantization.ts';
+import type { ElementType } from '../../engine/computation.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { Graph, Resident, ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
@@ -9,7 +9,9 @@ import {
   type AllGather,
   firstUse,
   gatherStages,
+  joinStages,
   type ShardedWeight,
+  type Stages,
   scheduleGathers,
   shardsOf,
   useStages,
@@ -18,127 +20,97 @@ import {
 } from './all-gathers.ts';
 import type { GradientExchange } from './gradient-buffers.ts';
 import type { Outliner } from './outline.ts';
+import { QuantizedRows } from './quantized-rows.ts';
 import { fill, type LocalId, type SegmentBuilder } from './segment-builder.ts';
 import {
   type Axis,
+  type BucketBuffer,
   layOut,
-  type Packing,
   ShardCopies,
   type ShardedBuffer,
+  ShardedBuffers,
   shardsOver,
   submit,
   wait,
 } from './sharded-buffer.ts';
+import { ShardedGradients, type ShardingOptions } from './sharded-gradients.ts';
 import type { WeightUpdates } from './weight-updates.ts';
 
 /*
  * The communication of a sharded step. See docs/design/communication.md. Forward and backward segments are those of an
  * unsharded step, and the float32 weights and the optimizer state are sharded over all ranks.
  *
- * 1. After a backward segment, its gradients are reduce-scattered within the pod, and accumulated.
- * 2. In the last micro-batch, their sums are reduce-scattered between pods, while the backward pass goes on.
- * 3. The next step begins with the norms for clipping. It then updates the shards in the order of the forward pass.
- * 4. Each updated group is all-gathered, while the forward pass runs. See all-gathers.ts.
- *
- * With `Full`, the level between pods also runs in every micro-batch.
+ * 1. The backward pass sends each shard of the gradients to its owner. See sharded-gradients.ts.
+ * 2. The next step begins with the norms for clipping. It then updates the shards in the order of the forward pass.
+ * 3. Each updated group is all-gathered, while the forward pass runs. See all-gathers.ts.
  */
 
-export interface ShardingOptions {
-  kind: Exclude<ShardingKind, 'None'>;
-  worldSize: number;
-  ranksPerPod: number;
-  /** Of gradients between pods. Sums within a pod and over micro-batches are in f32. */
-  gradientType: 'f32' | 'bf16';
-  /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
-  regathered: number;
-  /** An update sums several micro-batches. */
-  accumulates: boolean;
-}
+/** How each kind of sharding treats the weights. An all-gather that is not `perUpdate` runs for each use. */
+const policies = {
+  Optimizer: { perUpdate: ['betweenPods', 'withinPod'], shardsFrozenOverPods: false },
+  Hybrid: { perUpdate: ['betweenPods'], shardsFrozenOverPods: false },
+  Full: { perUpdate: [], shardsFrozenOverPods: true },
+} satisfies Record<ShardingOptions['kind'], { perUpdate: Axis['level'][]; shardsFrozenOverPods: boolean }>;
 
-/** The variables of one kind whose gradients one backward segment completes. */
-interface GradientGroup {
-  packing: Packing<Variable>;
-  segment: number;
-  layer: number;
-  /** The reduce-scatters of every micro-batch. */
-  perBatch: readonly ShardedBuffer[];
-  /** Sums their results in f32. Undefined if only the last micro-batch contributes. */
-  accumulator: ValueId | undefined;
-  /** Receives the total. It may be the accumulator. */
-  total: ValueId;
-  /** Reduce-scatters the total between pods. */
-  perUpdate: ShardedBuffer | undefined;
-}
+/** `variable` is undefined if the weight is frozen. */
+type Weight = ShardedWeight & { variable: Variable | undefined };
 
 const scalar = { shape: [], type: 'f32' } as const;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
-  readonly residents: Resident[] = [];
   readonly isDeferred = true;
   /** Builds the working copy from the shards. Complete once {@link receive} has been called. */
   readonly prologue: Action[] = [];
   readonly #outliner: Outliner;
   readonly #updates: WeightUpdates;
   readonly #options: ShardingOptions;
+  readonly #buffers: ShardedBuffers;
   readonly #axes: readonly Axis[];
-  readonly #buckets: Bucket[] = [];
-  readonly #regions = new Map<string, number>();
   /** By the value of the whole tensor. */
-  readonly #weights = new Map<ValueId, ShardedWeight & { variable: Variable | undefined }>();
-  /** In the order of the backward pass. */
-  readonly #gradients: readonly GradientGroup[];
-  readonly #groupOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** 1 if the accumulators hold earlier micro-batches. Ignoring their contents saves resetting them. */
-  readonly #hasSums: ValueId | undefined;
+  readonly #weights = new Map<ValueId, Weight>();
+  readonly #gradients: ShardedGradients;
   /** The squared norm of each gradient group for a global norm, and otherwise of each gradient, by variable index. */
-  readonly #norms: Omit<ShardedBuffer, 'axis'> | undefined;
+  readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
   #before: Action[][] | undefined;
 
   constructor(outliner: Outliner, updates: WeightUpdates, options: ShardingOptions) {
     const { step, source } = outliner;
-    const { worldSize, ranksPerPod, accumulates } = options;
     this.#outliner = outliner;
     this.#updates = updates;
     this.#options = options;
-    const levels = [
-      { level: 'withinPod', size: ranksPerPod, stride: 1 },
-      { level: 'betweenPods', size: worldSize / ranksPerPod, stride: ranksPerPod },
-    ] as const;
-    this.#axes = levels.flatMap(({ level, size, stride }) => {
-      if (size === 1) return [];
-      const index = step.add({ shape: [], type: 'i32' }, 'int32');
-      this.residents.push({ kind: 'groupRank', value: index, size, stride });
-      return [{ level, size, index }];
-    });
+    this.#buffers = new ShardedBuffers(step);
+    this.#axes = this.#buffers.addAxes(options);
 
     const variables = source.variables.filter(({ kind }) => kind !== 'accumulated');
     const byValue = new Map(variables.map((variable) => [variable.value, variable]));
     for (const [name, value] of outliner.sharded) {
-      const [{ shape, type }, variable] = [step.typeOf(value), byValue.get(value)];
+      const { shape, type } = step.typeOf(value);
+      const variable = byValue.get(value);
       const length = shardElements(elementsOf(shape), shardsOver(this.#axesOf(variable)));
       const shard = step.add({ shape: [length], type: variable ? 'f32' : type });
       this.#weights.set(value, { name, shape, layer: outliner.layerOf(value), shard, variable });
     }
-    const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
-    const ordered = variables.toSorted((a, b) => segmentOf(a) - segmentOf(b));
-    const groups = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${variable.kind}`);
-    this.#gradients = [...groups.values()].map((group) => this.#planGradients(group, segmentOf(group[0]!)));
-    this.#hasSums = accumulates ? this.#addAccumulator(1) : undefined;
-    const norms = {
-      layer: 1,
-      elements: (updates.needsGlobalNorm ? this.#gradients : source.variables).length,
-      parts: [],
-    };
-    this.#norms = updates.needsNorms ? this.#addBucket(norms, 'f32') : undefined;
+    this.#gradients = new ShardedGradients(outliner, this.#buffers, this.#axes, options);
+    const normCount = updates.needsGlobalNorm ? this.#gradients.groups.length : source.variables.length;
+    const norms = { layer: 1, elements: normCount, parts: [] };
+    this.#norms = updates.needsNorms ? this.#buffers.addBucket(norms, 'f32') : undefined;
   }
 
   get buckets(): Bucket[] {
-    return withVotes(this.#buckets);
+    return withVotes(this.#buffers.buckets);
+  }
+
+  get residents(): readonly Resident[] {
+    return this.#buffers.residents;
+  }
+
+  get roundingError(): ValueId | undefined {
+    return this.#gradients.roundingError;
   }
 
   reducedGradients(segment: ShardCopies): LocalId[] {
-    return this.#gradients.map((group) => this.#reducedRow(segment, group));
+    return this.#gradients.groups.map((group) => this.#gradients.reducedRow(segment, group));
   }
 
   /** Undefined if no weight is sharded. */
@@ -155,165 +127,75 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return { ...graph, variables: graph.variables.map(resident), constants: graph.constants.map(resident) };
   }
 
-  /** Each stage of a group follows one backward segment later than the previous one, which hides its collective. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
-    const outputs: ValueId[] = [];
-    const timed = this.#gradients
-      .filter(({ accumulator }) => !accumulates || accumulator !== undefined)
-      .flatMap((group) => {
-        const exportGradient = ({ localGradient }: Variable) => {
-          const output = this.#outliner.step.add(this.#outliner.step.typeOf(localGradient));
-          segments[group.segment]!.saved.set(output, segments[group.segment]!.use(localGradient));
-          outputs.push(output);
-          return output;
-        };
-        const stages = this.#scatterStages(group, exportGradient, accumulates);
-        return stages.map((actions, stage) => ({ actions, stage, tick: group.segment + stage }));
-      });
-    const after = segments.map((): Action[] => []);
-    // A later stage comes first, because it frees the memory that an earlier stage of the next group fills.
-    for (const { actions, tick } of timed.toSorted((a, b) => a.tick - b.tick || b.stage - a.stage))
-      after[Math.min(tick, after.length - 1)]!.push(...actions);
-    if (this.#hasSums !== undefined) {
-      const copies = this.#open();
-      copies.assign(this.#hasSums, fill(copies, [1], Number(accumulates)));
-      after[after.length - 1]!.push(this.#outliner.addNode(copies, { role: 'copy', layer: 1 }));
-    }
-    return { after, outputs };
+    return this.#gradients.send(segments, accumulates);
   }
 
   receive(segments: readonly SegmentBuilder[]): Action[][] {
     if (this.#before !== undefined) return this.#before;
-    const arrivals = this.#gradients.flatMap(({ perUpdate }) => (perUpdate ? wait(perUpdate, true) : []));
     const norms = this.#reduceNorms();
     const gathers = [...this.#updateReplicated(), ...this.#planGathers(segments)];
     this.#before = scheduleGathers(gathers, segments.length - 1);
-    this.#before[0]!.unshift(...arrivals, ...norms);
+    this.#before[0]!.unshift(...this.#gradients.arrivals(), ...norms);
     return this.#before;
   }
 
-  /** With `Hybrid`, each pod has a copy of the frozen weights. */
   #axesOf(variable: Variable | undefined): readonly Axis[] {
-    const spansPods = variable !== undefined || this.#options.kind === 'Full';
+    const spansPods = variable !== undefined || policies[this.#options.kind].shardsFrozenOverPods;
     return this.#axes.filter(({ level }) => spansPods || level === 'withinPod');
-  }
-
-  #planGradients(variables: readonly Variable[], segment: number): GradientGroup {
-    const { kind, gradientType, accumulates } = this.#options;
-    const packing = layOut(variables, this.#axes);
-    const layer = Math.min(...variables.map((variable) => variable.layer));
-    const parts = packing.members.map(({ member, ...columns }) => ({ variable: member.index, first: 0, ...columns }));
-    // Moving averages are assigned, and not accumulated. They always travel in f32.
-    const isTrained = variables[0]!.kind === 'trained';
-    const buffers = this.#axes.map((axis) => {
-      const isBetween = axis.level === 'betweenPods';
-      const region = isBetween && kind !== 'Full' ? undefined : `gradients ${isTrained}`;
-      const type = isBetween && isTrained ? gradientType : 'f32';
-      return this.#addBuffer(packing, axis, { phase: 'reduce-scatter', layer, parts }, type, region);
-    });
-    const perUpdate = buffers.find(({ bucket }) => bucket.region === undefined);
-    const total = perUpdate?.value ?? this.#addAccumulator(packing.columns);
-    const { shape, type } = this.#outliner.step.typeOf(total);
-    const accumulator =
-      accumulates && isTrained ? (type === 'f32' ? total : this.#addAccumulator(shape[0]!)) : undefined;
-    const perBatch = buffers.filter((buffer) => buffer !== perUpdate);
-    const group = { packing, segment, layer, perBatch, accumulator, total, perUpdate };
-    for (const { member, ...columns } of packing.members) this.#groupOf.set(member, { group, ...columns });
-    return group;
-  }
-
-  /** Each stage awaits the reduce-scatter of the previous one, and passes this rank's row on. */
-  #scatterStages(
-    group: GradientGroup,
-    exportGradient: (variable: Variable) => ValueId,
-    accumulates: boolean,
-  ): Action[][] {
-    const { packing, layer, perBatch, accumulator, total, perUpdate } = group;
-    return [undefined, ...perBatch].map((previous, at) => {
-      const [copies, next] = [this.#open(), perBatch[at]];
-      const x = previous
-        ? copies.ownRow(copies.use(previous.value), previous.axis)
-        : copies.pack(packing, (variable) => copies.use(exportGradient(variable)));
-      if (next !== undefined) copies.assign(next.value, x);
-      else if (accumulator === undefined) copies.assign(total, x);
-      else copies.assign(accumulates ? accumulator : total, this.#accumulate(copies, accumulator, x));
-      const started = next ?? (accumulates ? undefined : perUpdate);
-      const run = this.#outliner.addNode(copies, { role: 'copy', layer });
-      return [...(previous ? wait(previous) : []), run, ...(started ? submit(started) : [])];
-    });
-  }
-
-  #accumulate(copies: ShardCopies, accumulator: ValueId, x: LocalId): LocalId {
-    const type = this.#outliner.step.typeOf(accumulator);
-    const a = copies.call('Identity', { x }, type);
-    const flag = { a: copies.use(this.#hasSums!), b: fill(copies, [1], 0) };
-    const condition = copies.call('Greater', flag, { shape: [], type: 'i1' });
-    const t = copies.call('Add', { a, b: copies.use(accumulator) }, type);
-    return copies.call('Select', { condition, t, e: a }, type);
-  }
-
-  #reducedRow(copies: ShardCopies, { total, perUpdate }: GradientGroup): LocalId {
-    return perUpdate ? copies.ownRow(copies.use(total), perUpdate.axis) : copies.use(total);
-  }
-
-  /** This rank's shard of a variable's reduced gradient, in f32. */
-  #reduced(copies: ShardCopies, variable: Variable): LocalId {
-    const { group, offset, length } = this.#groupOf.get(variable)!;
-    const range = { begin: [offset], size: [length] };
-    return copies.call('Slice', { x: this.#reducedRow(copies, group) }, { shape: [length], type: 'f32' }, range);
   }
 
   /** Sums the squared norms of the gradients over all shards. */
   #reduceNorms(): Action[] {
     if (this.#norms === undefined) return [];
     const copies = this.#open();
+    const gradients = this.#gradients;
     const normOf = ({ kind }: Variable, gradient: () => LocalId) =>
       kind === 'trained'
         ? copies.call('SquaredNorm', { tensors: [gradient()] }, { ...scalar, shape: [1] })
         : fill(copies, [1], 0);
-    // The padding in a group's row is zero.
     const tensors = this.#updates.needsGlobalNorm
-      ? this.#gradients.map((group) => normOf(group.packing.members[0]!.member, () => this.#reducedRow(copies, group)))
-      : this.#outliner.source.variables.map((variable) => normOf(variable, () => this.#reduced(copies, variable)));
+      ? gradients.groups.map((group) =>
+          normOf(group.packing.members[0]!.member, () => gradients.reducedRow(copies, group)),
+        )
+      : this.#outliner.source.variables.map((variable) => normOf(variable, () => gradients.reduced(copies, variable)));
     const { value } = this.#norms;
     copies.assign(value, copies.call('Concat', { tensors }, this.#outliner.step.typeOf(value), { axis: 0 }));
     return [this.#update(copies, 1), ...submit(this.#norms, true), ...wait(this.#norms, true)];
   }
 
+  /** The squared norm by which a variable's gradient is clipped, if any. */
+  #squaredNormOf(copies: ShardCopies, variable: Variable): LocalId | undefined {
+    if (this.#norms === undefined) return undefined;
+    const x = copies.use(this.#norms.value);
+    if (this.#updates.needsGlobalNorm) return copies.call('Sum', { x }, scalar, { axis: [0] });
+    return copies.call('Slice', { x }, scalar, { begin: [variable.index], size: [1] });
+  }
+
   /** The new value of this rank's shard of a trainable variable. */
   #optimize(copies: ShardCopies, variable: Variable, weights: LocalId): LocalId {
-    const x = this.#norms && copies.use(this.#norms.value);
-    const squaredNorm =
-      x === undefined
-        ? undefined
-        : this.#updates.needsGlobalNorm
-          ? copies.call('Sum', { x }, scalar, { axis: [0] })
-          : copies.call('Slice', { x }, scalar, { begin: [variable.index], size: [1] });
-    return this.#updates.optimize(copies, variable, {
-      weights,
-      gradient: this.#reduced(copies, variable),
-      squaredNorm,
-    });
+    const squaredNorm = this.#squaredNormOf(copies, variable);
+    const gradient = this.#gradients.reduced(copies, variable);
+    return this.#updates.optimize(copies, variable, { weights, gradient, squaredNorm });
   }
 
   /** Updates this rank's part of the variables that every rank holds whole, and all-gathers the results in f32. */
   #updateReplicated(): AllGather[] {
-    const variables = [...this.#groupOf.keys()].filter(({ value }) => !this.#weights.has(value));
+    const variables = this.#gradients.variables.filter(({ value }) => !this.#weights.has(value));
     if (variables.length === 0) return [];
     const packing = layOut(variables, this.#axes);
     const bucket = { phase: 'all-gather', layer: 1, parts: [] } as const;
-    const buffers = this.#axes.toReversed().map((axis) => this.#addBuffer(packing, axis, bucket, 'f32'));
+    const buffers = this.#axes.toReversed().map((axis) => this.#buffers.add(packing, axis, bucket, 'f32'));
     const newShard = (copies: ShardCopies, variable: Variable) =>
       variable.kind === 'trained'
         ? this.#optimize(copies, variable, copies.shardOf(copies.use(variable.value), this.#axes))
-        : this.#reduced(copies, variable);
+        : this.#gradients.reduced(copies, variable);
     const rowOf = (copies: ShardCopies) => copies.packShards(packing, (each) => newShard(copies, each), 'f32');
     const stages = gatherStages(this.#outliner, buffers, rowOf, true);
     const copies = this.#open();
-    for (const [variable, tensor] of copies.unpack(packing, copies.use(buffers[buffers.length - 1]!.value)))
+    for (const [variable, tensor] of copies.unpack(packing, copies.use(buffers.at(-1)!.value)))
       this.#updates.assign(copies, variable, tensor, this.#options.worldSize);
-    stages[buffers.length]!.push(this.#update(copies, 1));
-    return [{ segment: 0, neededBy: 0, stages, startsEarly: true }];
+    return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[this.#update(copies, 1)]]), startsEarly: true }];
   }
 
   /** The all-gathers of the sharded weights in both passes. Those of the forward pass begin with the update. */
@@ -323,93 +205,122 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
       const forward = Math.min(middle, firstUse(segments, [value]));
       const isFreed = forward < this.#options.regathered * middle && !segments[middle]!.parameters.has(value);
       const backward = isFreed ? firstUse(segments, [value], middle) : Infinity;
+      const { type } = step.typeOf(value);
       // A buffer has one element type and one layout, so NF4 words and frozen weights are gathered on their own.
-      const key = `${step.typeOf(value).type} ${weight.variable === undefined}`;
-      return { weight, forward, backward, key, type: step.typeOf(value).type };
+      return {
+        weight,
+        forward,
+        backward,
+        type,
+        key: `${forward} ${backward} ${type} ${weight.variable === undefined}`,
+      };
     });
-    const groups = [...Map.groupBy(uses, ({ forward, backward, key }) => `${forward} ${backward} ${key}`).values()];
-    const gathers = groups.flatMap((group) => {
-      const { forward, backward, type } = group[0]!;
-      const slotIn = (segment: number) =>
-        groups.filter(([other]) => other!.forward === segment || other!.backward === segment).indexOf(group);
-      const weights = group.map(({ weight }) => weight);
-      const { planned, stages, startsEarly } = this.#planGroup(weights, type, forward, slotIn(forward));
-      const first = { segment: forward, neededBy: forward, stages, startsEarly };
-      if (backward === Infinity) return [first];
-      const perUse = planned.perUse.map(({ axis, bucket }) =>
-        this.#addBuffer(planned.packing, axis, bucket, type, `weights ${slotIn(backward)}`),
+    const groups = [...Map.groupBy(uses, ({ key }) => key).values()];
+    const gathers = groups.flatMap((members): AllGather[] => {
+      const { forward, backward, type } = members[0]!;
+      // Groups that travel at the same time cannot share memory.
+      const regionIn = (segment: number) => {
+        const concurrent = groups.filter(([other]) => other!.forward === segment || other!.backward === segment);
+        return `weights ${concurrent.indexOf(members)}`;
+      };
+      const weights = members.map(({ weight }) => weight);
+      const { group, gather } = this.#planForwardGather(weights, type, forward, regionIn(forward));
+      if (backward === Infinity) return [gather];
+      const perUse = group.perUse.map(({ axis, bucket }) =>
+        this.#buffers.add(group.packing, axis, bucket, type, regionIn(backward)),
       );
-      return [
-        first,
-        { segment: backward, neededBy: backward, stages: useStages(this.#outliner, { ...planned, perUse }) },
-      ];
+      const stages = useStages(this.#outliner, { ...group, perUse });
+      return [gather, { segment: backward, neededBy: backward, stages }];
     });
     this.#forwardGroups.sort((a, b) => a.segment - b.segment);
     return gathers.sort((a, b) => a.segment - b.segment);
   }
 
-  /** @param slot tells apart the groups that travel at the same time, which cannot share memory */
-  #planGroup(
-    weights: readonly (ShardedWeight & { variable: Variable | undefined })[],
+  /** @param region the memory of the all-gathers that run for each use */
+  #planForwardGather(
+    weights: readonly Weight[],
     type: ElementType,
     segment: number,
-    slot: number,
-  ) {
-    const { kind } = this.#options;
+    region: string,
+  ): { group: WeightGroup; gather: AllGather } {
+    const isFrozen = weights[0]!.variable === undefined;
+    const quantizedBits = isFrozen ? undefined : this.#options.quantizedBits;
     const packing = layOut(weights, this.#axesOf(weights[0]!.variable));
     const layer = Math.min(...weights.map((weight) => weight.layer));
+    const perUpdateLevels: readonly Axis['level'][] = policies[this.#options.kind].perUpdate;
     const buffers = packing.axes.toReversed().map((axis) => {
-      const isKept = kind === 'Optimizer' || (kind === 'Hybrid' && axis.level === 'betweenPods');
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
-      return this.#addBuffer(packing, axis, bucket, type, isKept ? undefined : `weights ${slot}`);
+      const holdsMasterWeights = quantizedBits !== undefined && axis.level === 'betweenPods';
+      if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
+      return this.#buffers.add(packing, axis, bucket, type, perUpdateLevels.includes(axis.level) ? undefined : region);
     });
-    const kept = buffers.filter(({ bucket }) => bucket.region === undefined);
-    const perUse = buffers.slice(kept.length);
-    const planned = { packing, type, layer, segment, workingCopy: kept.at(-1)?.value, perUse };
-    this.#forwardGroups.push(planned);
+    const perUpdate = buffers.filter(({ bucket }) => bucket.region === undefined);
+    const perUse = buffers.slice(perUpdate.length);
+    const group = { packing, type, layer, segment, workingCopy: perUpdate.at(-1)?.value, perUse };
+    this.#forwardGroups.push(group);
 
-    const refresh = gatherStages(this.#outliner, kept, (copies) => shardsOf(planned, copies), true);
+    const shardType = quantizedBits === undefined ? type : 'f32';
+    const rowOfShards = (copies: ShardCopies) => shardsOf({ packing, type: shardType }, copies);
+    const refresh = gatherStages(this.#outliner, perUpdate, rowOfShards, true);
     this.prologue.push(...refresh.flat());
-    const [firstUsed = [], ...used] = useStages(this.#outliner, planned);
-    const stages = [...refresh.with(kept.length, [...refresh[kept.length]!, ...firstUsed]), ...used];
+    const use = useStages(this.#outliner, group);
+    const place = { segment, neededBy: segment };
+    if (isFrozen) return { group, gather: { ...place, stages: joinStages(refresh, use), startsEarly: false } };
+    const update =
+      quantizedBits === undefined
+        ? joinStages([[this.#updateShards(weights, layer)]], refresh)
+        : this.#quantizedUpdate(group, weights, perUpdate, quantizedBits);
+    return { group, gather: { ...place, stages: joinStages(update, use), startsEarly: perUpdate.length > 0 } };
+  }
+
+  #updateShards(weights: readonly Weight[], layer: number): Action {
     const copies = this.#open();
     for (const { variable, shard } of weights) {
-      if (variable === undefined) return { planned, stages, startsEarly: false };
-      const updated = this.#optimize(copies, variable, copies.use(shard));
-      this.#updates.assign(copies, { ...variable, value: shard }, updated, 1);
+      const updated = this.#optimize(copies, variable!, copies.use(shard));
+      this.#updates.assign(copies, { ...variable!, value: shard }, updated, 1);
     }
-    const withUpdate = stages.with(0, [this.#update(copies, layer), ...stages[0]!]);
-    return { planned, stages: withUpdate, startsEarly: kept.length > 0 };
+    return this.#update(copies, layer);
   }
 
-  /** @param region names memory that buffers of this level share. Without it, the buffer keeps its contents. */
-  #addBuffer(
-    { axes, columns }: Packing<unknown>,
-    axis: Axis,
-    { phase, layer, parts }: Pick<Bucket, 'layer' | 'parts'> & { phase?: Phase | undefined },
-    type: ElementType,
-    region?: string,
-  ): ShardedBuffer {
-    const { level, size: shards } = axis;
-    const elements = columns * shardsOver(axes.slice(axes.indexOf(axis)));
-    const shared = region === undefined ? undefined : `${region} ${level}`;
-    return { ...this.#addBucket({ layer, elements, parts, phase, level, shards }, type, shared), axis };
-  }
+  /**
+   * Replaces the all-gather of weights between pods by one of their quantized updates. Every pod adds those to its
+   * float32 master weights, which only the prologue all-gathers. The owner's shard, which checkpoints save, is a copy
+   * of its row of them, so nothing can drift.
+   */
+  #quantizedUpdate(
+    { packing, layer }: WeightGroup,
+    weights: readonly Weight[],
+    [masterWeights, ...withinPod]: readonly ShardedBuffer[],
+    bits: QuantizedBits,
+  ): Stages {
+    const { axis, value: master } = masterWeights!;
+    const fields = packing.members.map(({ member, length }) => ({ member, elements: length, isQuantized: true }));
+    const format = new QuantizedRows(fields, bits);
+    const buffer = this.#buffers.addRows(format.words, axis, { phase: 'all-gather', layer, parts: [] }, 'f32');
+    const variableOf = new Map<ShardedWeight, Variable>(weights.map((weight) => [weight, weight.variable!]));
 
-  #addBucket(fields: Omit<Bucket, 'id'>, type: ElementType, name?: string): Omit<ShardedBuffer, 'axis'> {
-    if (name !== undefined && !this.#regions.has(name)) this.#regions.set(name, this.#regions.size);
-    const region = name === undefined ? {} : { region: this.#regions.get(name)! };
-    const bucket = { ...fields, ...region, id: this.#buckets.length, elementBytes: elementBytes[type] };
-    const value = this.#outliner.step.add({ shape: [fields.elements], type });
-    this.#buckets.push(bucket);
-    this.residents.push({ kind: 'gradients', value, ...region });
-    return { value, bucket };
-  }
+    const sender = this.#open();
+    const { encoded } = format.encode(sender, 1, (weight) => {
+      const before = sender.use(weight.shard);
+      const after = this.#optimize(sender, variableOf.get(weight)!, before);
+      return sender.rows(this.#updates.difference(sender, before, after), 1);
+    });
+    sender.setOwnRow(buffer, encoded);
+    const send = [this.#update(sender, layer), ...submit(buffer, true)];
 
-  #addAccumulator(elements: number): ValueId {
-    const value = this.#outliner.step.add({ shape: [elements], type: 'f32' });
-    this.residents.push({ kind: 'accumulator', value });
-    return value;
+    const receiver = this.#open();
+    const received = receiver.rows(receiver.use(buffer.value), axis.size);
+    const updates = packing.members.map(({ member }) => format.decode(receiver, received, member));
+    const packed = receiver.sideBySide(updates, axis.size, packing.columns, 'f32');
+    const operands = { a: receiver.use(master), b: packed };
+    receiver.assign(master, receiver.call('Add', operands, receiver.typeOf(packed)));
+    const ownRow = receiver.rows(receiver.ownRow(receiver.current(master), axis), 1);
+    for (const { member, offset, length } of packing.members)
+      receiver.assign(member.shard, receiver.columns(ownRow, offset, length));
+    const apply = [...wait(buffer, true), this.#update(receiver, layer)];
+
+    const spread = gatherStages(this.#outliner, withinPod, (copies) => copies.use(master), true);
+    return joinStages([send, apply], spread);
   }
 
   #open(): ShardCopies {

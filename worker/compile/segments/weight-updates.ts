@@ -114,6 +114,14 @@ export class WeightUpdates {
     return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }
 
+  /** The update that turns `before` into `after`, or zero once a loss was not finite. */
+  difference(segment: SegmentBuilder, before: LocalId, after: LocalId): LocalId {
+    const type = segment.typeOf(before);
+    const update = segment.call('Sub', { a: after, b: before }, type);
+    const operands = { condition: segment.current(this.#lossIsFinite), t: update, e: fill(segment, type.shape, 0) };
+    return segment.call('Select', operands, type);
+  }
+
   /** `result` is the new value of a trainable variable, and otherwise a sum over `ranks` ranks. */
   assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
     const before = segment.use(value);

@@ -80,6 +80,10 @@ export function createMetrics(source: MetricsSource) {
     'hayate_gradient_norm',
     'Global norm of the gradients before clipping, in a recent step. Needs clip.globalNorm and the XLA engine.',
   );
+  const quantizationError = gauge(
+    'hayate_gradient_quantization_error',
+    "Norm of the rounding errors of this rank's last gradients, relative to their norm. Needs communication.quantization.",
+  );
   const skipped = counter(
     'hayate_skipped_steps_total',
     'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
@@ -97,8 +101,8 @@ export function createMetrics(source: MetricsSource) {
     'precision',
   );
   // Gauges default to 0, but these have no value before the first step.
-  for (const unknown of [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm])
-    unknown.remove();
+  const unknown = [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm, quantizationError];
+  for (const metric of unknown) metric.remove();
   const { engine: name, device, precision } = source.engine;
   engine.set({ engine: name, device, precision }, 1);
   for (const metric of scrapedMetrics(source)) registry.registerMetric(metric);
@@ -114,6 +118,7 @@ export function createMetrics(source: MetricsSource) {
       learningRate.set(step.learningRate);
       samples.inc(training.globalBatchSize / worldSize);
       if (step.gradientNorm !== undefined) gradientNorm.set(step.gradientNorm);
+      if (step.quantizationError !== undefined) quantizationError.set(step.quantizationError);
     },
     worked: (work: StepWork, modelFlopsUtilization: number | undefined) => {
       flops.inc(work.modelFlops);

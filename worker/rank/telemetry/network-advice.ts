@@ -5,7 +5,7 @@ import { computeSecondsOf } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import { isBetter } from '../../compile/budget/estimate.ts';
 import type { BuildSummary, Contender } from '../../compile/summary.ts';
-import { timeOfUpdate } from '../../compile/update-operations.ts';
+import { remediesOf, timeOfUpdate } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
 import { secondsIn } from '../../timeline/delay-breakdown.ts';
 import { type RecordedStep, withMeasuredTimes } from '../../timeline/recorded-step.ts';
@@ -46,5 +46,5 @@ export function waitingAdvice(
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';
-  return networkAdvice(measured, { ...plan, constants, algorithm, device }, engine === 'xla');
+  return networkAdvice(measured, { ...plan, constants, algorithm, device }, remediesOf(engine === 'xla'));
 }

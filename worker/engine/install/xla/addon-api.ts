@@ -82,7 +82,7 @@ export interface NativeAllReduce {
   allocate(gradientBytes: number): number;
   start(
     bucket: number,
-    collective: 'all-reduce' | 'reduce-scatter' | 'all-gather',
+    collective: 'all-reduce' | 'reduce-scatter' | 'all-gather' | 'all-to-all',
     address: number,
     elements: number,
     isBfloat16: boolean,

@@ -172,6 +172,23 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     for (const gathered of await run('all-gather')) assert.deepEqual([...gathered], local.flatMap(shardOf));
   });
 
+  it('exchanges rows of any bits in an all-to-all', async () => {
+    await connect(3);
+    await prepare(planOf(3, [6 * 16], { phase: 'all-to-all' }));
+    // As float32, these words are signalling NaNs.
+    const rowOf = (rank: number, row: number) =>
+      Array.from({ length: 16 }, (_, at) => 0x7f80_0001 + 256 * rank + 16 * row + at);
+    const rowsOf = (rank: number) => Array.from({ length: 6 }, (_, row) => rowOf(rank, row));
+    const results = await onAll((rank, at) => rank.call('step', bytesOf(Uint32Array.from(rowsOf(at).flat()))));
+    for (const [rank, { sums }] of results.entries()) {
+      const received = [0, 1, 2].map((sender) => rowOf(sender, sender === rank ? 3 + rank : rank));
+      assert.deepEqual(
+        [...new Uint32Array(Uint8Array.from(sums).buffer)],
+        [...rowsOf(rank).slice(0, 3), ...received].flat(),
+      );
+    }
+  });
+
   async function connectTwoPods(timeoutMs = 30_000): Promise<void> {
     await start(4);
     const uniqueId = await ranks[0]!.call('uniqueId');
@@ -226,10 +243,17 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     if (!isReal) await onAll((rank) => rank.call('setEnvironment', 'EMULATED_NCCL_CONCURRENT', '0'));
   });
 
-  if (!isReal) {
-    it('hangs if the ranks launch the two levels in different orders, and not in the same order', async () => {
+  it('runs an all-to-all between pods before or after a collective within a pod, and times out without a peer', async () => {
+    await connectTwoPods(isReal ? 8000 : 3000);
+    await onAll((rank) => rank.call('launchLevels', [0, 1], [0, 1], 'all-to-all'));
+    await onAll((rank) => rank.call('launchLevels', [1, 0], [0, 1], 'all-to-all'));
+    await assert.rejects(ranks[0]!.call('launchLevels', [0], [0], 'all-to-all'), { code: 'allReduceTimeout' });
+  });
+
+  for (const betweenPods of isReal ? [] : (['all-gather', 'all-to-all'] as const)) {
+    it(`hangs if the ranks launch the two levels in different orders, and not in the same order: ${betweenPods}`, async () => {
       await connectTwoPods(3000);
-      await onAll((rank) => rank.call('launchLevels', [1, 0], [0, 1]));
+      await onAll((rank) => rank.call('launchLevels', [1, 0], [0, 1], betweenPods));
       const orders = [
         [0, 1],
         [1, 0],
@@ -238,7 +262,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
       ];
       const startedMs = performance.now();
       const outcomes = await onAll(async (rank, at) => {
-        const outcome = await rank.call('launchLevels', orders[at]!, [0, 1]).then(
+        const outcome = await rank.call('launchLevels', orders[at]!, [0, 1], betweenPods).then(
           () => 'completed',
           (error: NodeJS.ErrnoException) => String(error.code),
         );

@@ -206,10 +206,32 @@ void Communicator::Call(const Launch& launch, cuda::Stream stream) {
       return Await(group, nccl_.reduce_scatter(all, shard, shard_elements, type, nccl::kSum, group, stream));
     case Collective::kAllGather:
       return Await(group, nccl_.all_gather(shard, all, shard_elements, type, group, stream));
+    case Collective::kAllToAll:
+      return Await(group, AllToAll(launch, group, rank, ranks, stream));
     case Collective::kBroadcast:
       return Await(world, nccl_.broadcast(all, all, launch.elements, type, 0, world, stream));
   }
   ThrowInvalidArgument("unknown collective");
+}
+
+// Grouped sends and receives are what ncclAlltoAll runs too, and they do not need NCCL 2.28.
+nccl::Result Communicator::AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks,
+                                    cuda::Stream stream) {
+  const size_t row_elements = launch.elements / (2 * ranks);
+  const size_t row_bytes = row_elements * nccl::BytesOf(launch.type);
+  const char* const sent = launch.address;
+  char* const received = launch.address + ranks * row_bytes;
+  const auto has_failed = [](nccl::Result result) { return result != nccl::kSuccess && result != nccl::kInProgress; };
+  nccl::Result result = nccl_.group_start();
+  for (int peer = 0; peer < ranks && !has_failed(result); peer++) {
+    if (peer == rank) continue;
+    result = nccl_.send(sent + peer * row_bytes, row_elements, launch.type, peer, group, stream);
+    if (has_failed(result)) break;
+    result = nccl_.receive(received + peer * row_bytes, row_elements, launch.type, peer, group, stream);
+  }
+  // The group must end even after a failure, or it would capture this thread's later calls.
+  const nccl::Result ended = nccl_.group_end();
+  return has_failed(result) ? result : ended;
 }
 
 void Communicator::Await(nccl::Communicator communicator, nccl::Result result) {

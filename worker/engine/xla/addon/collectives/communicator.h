@@ -21,7 +21,7 @@ namespace hayate {
 struct Membership {
   nccl::UniqueId unique_id;
   int rank, world_size;
-  // If positive, reduce-scatters and all-gathers run within pods of this many consecutive ranks, or between them.
+  // If positive, the collectives of shards run within pods of this many consecutive ranks, or between them.
   int ranks_per_pod;
   // Set to 1 by another JavaScript thread to cancel all collectives.
   const volatile int32_t* cancelled;
@@ -29,7 +29,8 @@ struct Membership {
 };
 
 // All run in place. Reductions are sums, the i-th rank of a group owns shard i, and rank 0 is the root of a broadcast.
-enum class Collective { kAllReduce, kReduceScatter, kAllGather, kBroadcast };
+// An all-to-all sends from the first half of its memory, and receives in the second. See communication/types.ts.
+enum class Collective { kAllReduce, kReduceScatter, kAllGather, kAllToAll, kBroadcast };
 
 struct Launch {
   size_t bucket;
@@ -90,6 +91,7 @@ class Communicator {
   std::optional<Queued> Next();
   void Enqueue(const Queued& queued);
   void Call(const Launch& launch, cuda::Stream stream);
+  nccl::Result AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks, cuda::Stream stream);
   // Connects the ranks that pass the same color.
   void Split(int color, nccl::Communicator* child);
   // Records the first failure, and aborts the communicators.

@@ -32,6 +32,10 @@ Library FindAll(const std::string& name) {
   library.Find("ncclReduceScatter", &l.reduce_scatter);
   library.Find("ncclAllGather", &l.all_gather);
   library.Find("ncclBroadcast", &l.broadcast);
+  library.Find("ncclGroupStart", &l.group_start);
+  library.Find("ncclGroupEnd", &l.group_end);
+  library.Find("ncclSend", &l.send);
+  library.Find("ncclRecv", &l.receive);
   library.Find("ncclCommSplit", &l.split);
   return l;
 }

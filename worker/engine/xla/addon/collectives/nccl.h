@@ -48,6 +48,10 @@ struct Library {
   Result (*reduce_scatter)(const void*, void*, size_t shard, DataType, int operation, Communicator, cuda::Stream);
   Result (*all_gather)(const void*, void*, size_t shard, DataType, Communicator, cuda::Stream);
   Result (*broadcast)(const void*, void*, size_t elements, DataType, int root, Communicator, cuda::Stream);
+  Result (*group_start)();
+  Result (*group_end)();
+  Result (*send)(const void*, size_t elements, DataType, int peer, Communicator, cuda::Stream);
+  Result (*receive)(void*, size_t elements, DataType, int peer, Communicator, cuda::Stream);
 };
 
 // Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.26. A process loads only one NCCL.

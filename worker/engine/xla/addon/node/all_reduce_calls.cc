@@ -34,6 +34,7 @@ Collective CollectiveNamed(const std::string& name) {
   if (name == "all-reduce") return Collective::kAllReduce;
   if (name == "reduce-scatter") return Collective::kReduceScatter;
   if (name == "all-gather") return Collective::kAllGather;
+  if (name == "all-to-all") return Collective::kAllToAll;
   ThrowInvalidArgument("there is no collective " + name);
 }
 

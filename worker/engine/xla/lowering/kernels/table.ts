@@ -1,5 +1,6 @@
 import { activations } from './activation.ts';
 import { attentions } from './attention.ts';
+import { blockQuantizations } from './block-quantization.ts';
 import { convolutions } from './convolution.ts';
 import { creations } from './creation.ts';
 import { elementwise } from './elementwise.ts';
@@ -21,6 +22,7 @@ export const lowerings: ReadonlyMap<string, Lowering> = new Map(
   [
     activations,
     attentions,
+    blockQuantizations,
     convolutions,
     creations,
     elementwise,

@@ -1,7 +1,7 @@
 /** Process entry point of one rank in all-reduce.test.ts. */
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
-import type { Bucket } from '../../../../communication/types.ts';
+import type { Bucket, Phase } from '../../../../communication/types.ts';
 import { DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
 import { calibrateDevices } from '../../../calibrate-devices.ts';
 import type { Handle } from '../../../tensor.ts';
@@ -86,10 +86,11 @@ const commands = {
     allReduce.check();
   },
   /** Launches bucket 0 between pods and bucket 1 within the pod, in the given order. Awaits only `awaited`. */
-  launchLevels(order: number[], awaited: number[]) {
+  launchLevels(order: number[], awaited: number[], betweenPods: Phase = 'all-gather') {
     for (const bucket of order) {
       const level = bucket === 0 ? 'betweenPods' : 'withinPod';
-      allReduce.start({ bucket, phase: 'all-gather', level, first: offsetOf(bucket), elements: 32 }, gradients);
+      const phase = bucket === 0 ? betweenPods : 'all-gather';
+      allReduce.start({ bucket, phase, level, first: offsetOf(bucket), elements: 32 }, gradients);
     }
     for (const bucket of awaited) allReduce.join(bucket);
     access.read(gradients);

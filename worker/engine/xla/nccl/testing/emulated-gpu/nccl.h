@@ -11,6 +11,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <optional>
 #include <sstream>
 #include <string>
 #include <utility>
@@ -75,6 +76,14 @@ struct Collective {
   void Combine(const std::vector<std::string>& inputs, size_t rank) const {
     const size_t ranks = inputs.size();
     if (name == "broadcast") return void(inputs[0].copy(all, bytes()));
+    if (name == "all-to-all") {
+      const size_t row_bytes = bytes() / (2 * ranks);
+      inputs[rank].copy(all, bytes());
+      for (size_t from = 0; from < ranks; from++) {
+        if (from != rank) inputs[from].copy(all + (ranks + from) * row_bytes, row_bytes, rank * row_bytes);
+      }
+      return;
+    }
     for (size_t at = 0; at < elements; at++) {
       const size_t owner = at * ranks / elements;
       float sum = Get(inputs[owner], at);
@@ -146,6 +155,47 @@ inline bool IsInPlace(const void* all, const void* shard, size_t elements, DataT
 }
 
 inline size_t Ranks(void* raw) { return static_cast<Communicator*>(raw)->ranks; }
+
+// A call of ncclSend or ncclRecv.
+struct PeerCall {
+  bool is_send;
+  char* row;
+  size_t elements;
+  DataType type;
+  int peer;
+  void* communicator;
+  hayate::cuda::Stream stream;
+  bool operator==(const PeerCall&) const = default;
+};
+
+// The calls since this thread's ncclGroupStart.
+inline thread_local std::optional<std::vector<PeerCall>> open_group;
+
+inline hayate::nccl::Result AddToGroup(const PeerCall& call) {
+  if (!open_group) return 4;
+  open_group->push_back(call);
+  return 0;
+}
+
+// The only group that is emulated is an all-to-all: a send and a receive for each peer, in rows of one buffer.
+inline hayate::nccl::Result AddAllToAll(const std::vector<PeerCall>& calls) {
+  if (calls.empty()) return 4;
+  const PeerCall& first = calls.front();
+  const auto* const c = static_cast<Communicator*>(first.communicator);
+  const size_t row_bytes = first.elements * BytesOf(first.type);
+  char* const all = first.row - first.peer * row_bytes;
+  std::vector<PeerCall> expected;
+  for (int peer = 0; peer < c->ranks; peer++) {
+    if (peer == c->rank) continue;
+    for (const bool is_send : {true, false}) {
+      char* const row = all + (is_send ? peer : c->ranks + peer) * row_bytes;
+      expected.push_back({is_send, row, first.elements, first.type, peer, first.communicator, first.stream});
+    }
+  }
+  if (calls != expected) return 4;
+  const Collective all_to_all{"all-to-all", all, 2 * c->ranks * first.elements, first.type};
+  return AddCollective(all_to_all, first.communicator, first.stream);
+}
 
 // What NCCL has said last in this process.
 inline std::string last_words;
@@ -244,6 +294,18 @@ int ncclReduceScatter(void* all, void* shard, size_t elements, DataType type, in
 int ncclAllGather(const void* shard, void* all, size_t elements, DataType type, void* c, cuda::Stream stream) {
   if (!IsInPlace(all, shard, elements, type, c)) return 4;
   return AddCollective({"all-gather", static_cast<char*>(all), Ranks(c) * elements, type}, c, stream);
+}
+int ncclGroupStart() {
+  if (open_group) return 4;
+  open_group.emplace();
+  return 0;
+}
+int ncclGroupEnd() { return open_group ? AddAllToAll(*std::exchange(open_group, std::nullopt)) : 4; }
+int ncclSend(void* row, size_t elements, DataType type, int peer, void* c, cuda::Stream stream) {
+  return AddToGroup({true, static_cast<char*>(row), elements, type, peer, c, stream});
+}
+int ncclRecv(void* row, size_t elements, DataType type, int peer, void* c, cuda::Stream stream) {
+  return AddToGroup({false, static_cast<char*>(row), elements, type, peer, c, stream});
 }
 int ncclBroadcast(const void* from, void* to, size_t elements, DataType type, int root, void* c, cuda::Stream stream) {
   if (from != to || root != 0) return 4;

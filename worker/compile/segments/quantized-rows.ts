@@ -1,0 +1,77 @@
+import { rowElements } from '../../communication/schedule/sharding.ts';
+import { type QuantizedBits, quantizedWords } from '../../engine/block-quantization.ts';
+import type { LocalId } from './segment-builder.ts';
+import type { ShardCopies } from './sharded-buffer.ts';
+
+/** One shard of a tensor in a row. */
+interface Field {
+  /** In float32 values. */
+  elements: number;
+  /** Vectors and constrained weights travel in float32. */
+  isQuantized: boolean;
+}
+
+interface PlacedField extends Field {
+  firstWord: number;
+  words: number;
+}
+
+/**
+ * The layout of the rows that cross the network with `communication.quantization`. A row holds one shard of each
+ * member, in the format of engine/block-quantization.ts. Each shard is encoded on its own, so no block spans tensors.
+ */
+export class QuantizedRows<Member> {
+  /** The length of a row. */
+  readonly words: number;
+  readonly #bits: QuantizedBits;
+  readonly #fields = new Map<Member, PlacedField>();
+
+  constructor(fields: readonly (Field & { member: Member })[], bits: QuantizedBits) {
+    let firstWord = 0;
+    for (const { member, elements, isQuantized } of fields) {
+      const words = isQuantized ? quantizedWords(elements, bits) : elements;
+      this.#fields.set(member, { elements, isQuantized, firstWord, words });
+      firstWord += words;
+    }
+    this.words = rowElements(firstWord);
+    this.#bits = bits;
+  }
+
+  /**
+   * @param valuesOf returns a member's shards, of shape [rows, elements]
+   * @returns the encoded rows, [rows, words], and for each quantized member its squared rounding error and squared norm
+   */
+  encode(
+    copies: ShardCopies,
+    rows: number,
+    valuesOf: (member: Member) => LocalId,
+  ): { encoded: LocalId; roundingSums: LocalId[] } {
+    const roundingSums: LocalId[] = [];
+    const parts = [...this.#fields].map(([member, { isQuantized, words }]) => {
+      const x = valuesOf(member);
+      if (!isQuantized) return x;
+      const call = { kernel: 'QuantizeBlocks', inputs: { x }, attrs: { bits: this.#bits } };
+      const [encoded, sums] = copies.callAll(call, [
+        { shape: [rows, words], type: 'f32' },
+        { shape: [2], type: 'f32' },
+      ]);
+      roundingSums.push(sums!);
+      return encoded!;
+    });
+    return { encoded: copies.sideBySide(parts, rows, this.words, 'f32'), roundingSums };
+  }
+
+  /** Decodes a member's shards, [rows, elements], from `encoded`, [rows, words]. */
+  decode(copies: ShardCopies, encoded: LocalId, member: Member): LocalId {
+    const { elements, isQuantized, firstWord, words } = this.#fields.get(member)!;
+    const x = copies.columns(encoded, firstWord, words);
+    if (!isQuantized) return x;
+    const rows = copies.typeOf(x).shape[0]!;
+    return copies.call(
+      'DequantizeBlocks',
+      { x },
+      { shape: [rows, elements], type: 'f32' },
+      { bits: this.#bits, elements },
+    );
+  }
+}

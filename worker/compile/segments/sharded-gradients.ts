@@ -1,0 +1,248 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { QuantizedBits } from '../../engine/block-quantization.ts';
+import type { ValueId, Variable } from '../../graph/graph.ts';
+import type { Action } from '../../memory/event.ts';
+import type { GradientExchange } from './gradient-buffers.ts';
+import type { Outliner } from './outline.ts';
+import { QuantizedRows } from './quantized-rows.ts';
+import { fill, type LocalId, type SegmentBuilder } from './segment-builder.ts';
+import {
+  type Axis,
+  layOut,
+  type Packing,
+  ShardCopies,
+  type ShardedBuffer,
+  type ShardedBuffers,
+  submit,
+  wait,
+} from './sharded-buffer.ts';
+
+/*
+ * The way of gradients from the backward pass to the ranks that own their shards. With two levels, the gradients of
+ * backward segment s pass through these stages, one segment apart, so that computation hides each collective:
+ *
+ * | after segment | the stage awaits       | and then                                                        |
+ * | ------------- | ---------------------- | --------------------------------------------------------------- |
+ * | s             |                        | packs the gradients, and reduce-scatters them within the pod    |
+ * | s + 1         | that reduce-scatter    | accumulates its row. The last micro-batch sends it between pods |
+ * | the next step | the sums between pods  | clips and applies them. See sharded-step.ts                     |
+ *
+ * With `Full`, the reduce-scatter between pods is a stage of every micro-batch, and the accumulation follows it.
+ * With quantization, an all-to-all replaces that reduce-scatter, and the owner adds the rows that it receives.
+ */
+
+export interface ShardingOptions {
+  kind: Exclude<ShardingKind, 'None'>;
+  worldSize: number;
+  ranksPerPod: number;
+  /** Of gradients between pods. Sums within a pod and over micro-batches are in f32. */
+  gradientType: 'f32' | 'bf16';
+  /** Replaces `gradientType`, and also applies to updates. It needs several pods, and not `Full`. */
+  quantizedBits?: QuantizedBits | undefined;
+  /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
+  regathered: number;
+  /** An update sums several micro-batches. */
+  accumulates: boolean;
+}
+
+/** The variables of one kind whose gradients one backward segment completes. */
+interface GradientGroup {
+  packing: Packing<Variable>;
+  segment: number;
+  layer: number;
+  /** The reduce-scatters of every micro-batch. */
+  perBatch: readonly ShardedBuffer[];
+  /** Sums their results in f32. Undefined if only the last micro-batch contributes. */
+  accumulator: ValueId | undefined;
+  /** Receives the total. It may be the accumulator. */
+  total: ValueId;
+  /** Sends the total between pods. */
+  perUpdate: ShardedBuffer | undefined;
+  /** Set if the total is quantized. `perUpdate` is then an all-to-all. */
+  quantized: QuantizedRows<Variable> | undefined;
+}
+
+export class ShardedGradients {
+  /** In the order of the backward pass. */
+  readonly groups: readonly GradientGroup[];
+  /** With quantization: the norm of the rounding errors of this rank's last gradients, relative to their norm. */
+  readonly roundingError: ValueId | undefined;
+  readonly #outliner: Outliner;
+  readonly #buffers: ShardedBuffers;
+  readonly #options: ShardingOptions;
+  readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
+  /** 1 if the accumulators hold earlier micro-batches. Ignoring their contents saves resetting them. */
+  readonly #hasSums: ValueId | undefined;
+  /** The squares of the two norms of {@link roundingError}, over the groups so far. */
+  readonly #roundingSums: ValueId | undefined;
+
+  constructor(outliner: Outliner, buffers: ShardedBuffers, axes: readonly Axis[], options: ShardingOptions) {
+    this.#outliner = outliner;
+    this.#buffers = buffers;
+    this.#options = options;
+    const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
+    const variables = outliner.source.variables.filter(({ kind }) => kind !== 'accumulated');
+    const ordered = variables.toSorted((a, b) => segmentOf(a) - segmentOf(b));
+    const bySegment = Map.groupBy(ordered, (variable) => `${segmentOf(variable)} ${variable.kind}`);
+    this.groups = [...bySegment.values()].map((members) => this.#planGroup(members, segmentOf(members[0]!), axes));
+    for (const group of this.groups) {
+      for (const { member, ...columns } of group.packing.members) this.#placeOf.set(member, { group, ...columns });
+    }
+    this.#hasSums = options.accumulates ? buffers.addAccumulator(1) : undefined;
+    const isQuantized = this.groups.some(({ quantized }) => quantized !== undefined);
+    this.#roundingSums = isQuantized ? buffers.addAccumulator(2) : undefined;
+    this.roundingError = isQuantized ? buffers.addAccumulator(1, 'roundingError') : undefined;
+  }
+
+  /** In the order of their groups. */
+  get variables(): Variable[] {
+    return [...this.#placeOf.keys()];
+  }
+
+  /** See {@link GradientExchange.send}. */
+  send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
+    const { step } = this.#outliner;
+    const outputs: ValueId[] = [];
+    const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
+    const timed = sent.flatMap((group) => {
+      const backward = segments[group.segment]!;
+      const exportGradient = ({ localGradient }: Variable) => {
+        const output = step.add(step.typeOf(localGradient));
+        backward.saved.set(output, backward.use(localGradient));
+        outputs.push(output);
+        return output;
+      };
+      const stages = this.#stagesOf(group, exportGradient, accumulates);
+      return stages.map((actions, stage) => ({ actions, stage, afterSegment: group.segment + stage }));
+    });
+    const after = segments.map((): Action[] => []);
+    const last = segments.length - 1;
+    // A later stage comes first, because it frees the memory that an earlier stage of the next group fills.
+    const ordered = timed.toSorted((a, b) => a.afterSegment - b.afterSegment || b.stage - a.stage);
+    for (const { actions, afterSegment } of ordered) after[Math.min(afterSegment, last)]!.push(...actions);
+    if (this.#hasSums !== undefined) {
+      const copies = new ShardCopies(step);
+      copies.assign(this.#hasSums, fill(copies, [1], Number(accumulates)));
+      after[last]!.push(this.#outliner.addNode(copies, { role: 'copy', layer: 1 }));
+    }
+    return { after, outputs };
+  }
+
+  /** Awaits the collectives that the last micro-batch left in flight. */
+  arrivals(): Action[] {
+    return this.groups.flatMap(({ perUpdate }) => (perUpdate ? wait(perUpdate, true) : []));
+  }
+
+  /** This rank's shards of a group's reduced gradients, as one vector. Any padding in it is zero. */
+  reducedRow(copies: ShardCopies, { packing, total, perUpdate, quantized }: GradientGroup): LocalId {
+    if (quantized !== undefined) return copies.packShards(packing, (member) => this.reduced(copies, member), 'f32');
+    return perUpdate ? copies.ownRow(copies.use(total), perUpdate.axis) : copies.use(total);
+  }
+
+  /** This rank's shard of a variable's reduced gradient, in f32. */
+  reduced(copies: ShardCopies, variable: Variable): LocalId {
+    const { group, offset, length } = this.#placeOf.get(variable)!;
+    const { quantized, perUpdate } = group;
+    const type = { shape: [length], type: 'f32' } as const;
+    if (quantized === undefined)
+      return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
+    const contributions = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
+    // The sum is in the order of the pods.
+    return contributions.reduce((a, b) => copies.call('Add', { a, b }, type));
+  }
+
+  #planGroup(variables: readonly Variable[], segment: number, axes: readonly Axis[]): GradientGroup {
+    const { kind, gradientType, accumulates } = this.#options;
+    const packing = layOut(variables, axes);
+    const layer = Math.min(...variables.map((variable) => variable.layer));
+    const parts = packing.members.map(({ member, ...columns }) => ({ variable: member.index, first: 0, ...columns }));
+    // Moving averages are assigned, and not accumulated. They always travel in f32.
+    const isTrained = variables[0]!.kind === 'trained';
+    const quantized = isTrained ? this.#quantizedRowsOf(packing) : undefined;
+    const buffers = axes.map((axis) => {
+      const isBetweenPods = axis.level === 'betweenPods';
+      if (isBetweenPods && quantized !== undefined)
+        return this.#buffers.addRows(quantized.words, axis, { phase: 'all-to-all', layer, parts }, 'f32');
+      const runsPerBatch = !isBetweenPods || kind === 'Full';
+      const region = runsPerBatch ? `gradients ${isTrained}` : undefined;
+      const type = isBetweenPods && isTrained ? gradientType : 'f32';
+      return this.#buffers.add(packing, axis, { phase: 'reduce-scatter', layer, parts }, type, region);
+    });
+    const perUpdate = buffers.find(({ bucket }) => bucket.region === undefined);
+    const perBatch = buffers.filter((buffer) => buffer !== perUpdate);
+    const total = perUpdate?.value ?? this.#buffers.addAccumulator(packing.columns);
+    const group = { packing, segment, layer, perBatch, accumulator: undefined, total, perUpdate, quantized };
+    if (!accumulates || !isTrained) return group;
+    const holdsExactSums = quantized === undefined && this.#outliner.step.typeOf(total).type === 'f32';
+    if (holdsExactSums) return { ...group, accumulator: total };
+    return { ...group, accumulator: this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) };
+  }
+
+  /** Undefined without quantization, and for a group of only vectors. */
+  #quantizedRowsOf({ members }: Packing<Variable>): QuantizedRows<Variable> | undefined {
+    const { quantizedBits } = this.#options;
+    const fields = members.map(({ member, length }) => {
+      return { member, elements: length, isQuantized: this.#outliner.sharded.has(member.name) };
+    });
+    if (quantizedBits === undefined || !fields.some(({ isQuantized }) => isQuantized)) return undefined;
+    return new QuantizedRows(fields, quantizedBits);
+  }
+
+  /** Each stage awaits the reduce-scatter of the previous one, and passes this rank's row on. */
+  #stagesOf(group: GradientGroup, exportGradient: (variable: Variable) => ValueId, accumulates: boolean): Action[][] {
+    const { packing, layer, perBatch, perUpdate } = group;
+    return [undefined, ...perBatch].map((previous, stage) => {
+      const copies = new ShardCopies(this.#outliner.step);
+      const next = perBatch[stage];
+      const gradients = previous
+        ? copies.ownRow(copies.use(previous.value), previous.axis)
+        : copies.pack(packing, (variable) => copies.use(exportGradient(variable)));
+      if (next === undefined) this.#storeSum(copies, group, gradients, accumulates);
+      else copies.assign(next.value, gradients);
+      const started = next ?? (accumulates ? undefined : perUpdate);
+      const run = this.#outliner.addNode(copies, { role: 'copy', layer });
+      return [...(previous ? wait(previous) : []), run, ...(started ? submit(started) : [])];
+    });
+  }
+
+  /** Adds a micro-batch to the earlier ones. The last micro-batch stores the sum as the total. */
+  #storeSum(copies: ShardCopies, group: GradientGroup, gradients: LocalId, accumulates: boolean): void {
+    const { accumulator, total, quantized } = group;
+    const sum = accumulator === undefined ? gradients : this.#accumulate(copies, accumulator, gradients);
+    if (accumulates) copies.assign(accumulator!, sum);
+    else copies.assign(total, quantized === undefined ? sum : this.#quantize(copies, group, sum));
+  }
+
+  #accumulate(copies: ShardCopies, accumulator: ValueId, x: LocalId): LocalId {
+    const type = this.#outliner.step.typeOf(accumulator);
+    const a = copies.call('Identity', { x }, type);
+    const flag = { a: copies.use(this.#hasSums!), b: fill(copies, [1], 0) };
+    const condition = copies.call('Greater', flag, { shape: [], type: 'i1' });
+    const t = copies.call('Add', { a, b: copies.use(accumulator) }, type);
+    return copies.call('Select', { condition, t, e: a }, type);
+  }
+
+  /** Returns the contents of the group's all-to-all. */
+  #quantize(copies: ShardCopies, group: GradientGroup, sum: LocalId): LocalId {
+    const pods = group.perUpdate!.axis.size;
+    const matrix = copies.rows(sum, pods);
+    const { encoded, roundingSums } = group.quantized!.encode(copies, pods, (variable) => {
+      const { offset, length } = this.#placeOf.get(variable)!;
+      return copies.columns(matrix, offset, length);
+    });
+    const isFirst = group === this.groups.find(({ quantized }) => quantized !== undefined);
+    this.#recordRounding(copies, isFirst ? roundingSums : [copies.use(this.#roundingSums!), ...roundingSums]);
+    // Both halves get the rows, because the all-to-all does not copy the row that this rank contributes to itself.
+    return copies.call('Concat', { tensors: [encoded, encoded] }, this.#outliner.step.typeOf(group.total), { axis: 0 });
+  }
+
+  #recordRounding(copies: ShardCopies, tensors: readonly LocalId[]): void {
+    const scalar = { shape: [1], type: 'f32' } as const;
+    const sums = copies.call('AddN', { tensors }, { shape: [2], type: 'f32' });
+    const squaredError = copies.call('Slice', { x: sums }, scalar, { begin: [0], size: [1] });
+    const squaredNorm = copies.call('Slice', { x: sums }, scalar, { begin: [1], size: [1] });
+    const ratio = copies.call('RealDiv', { a: squaredError, b: squaredNorm }, scalar);
+    copies.assign(this.#roundingSums!, sums);
+    copies.assign(this.roundingError!, copies.call('Sqrt', { x: ratio }, scalar));
+  }
+}

@@ -1,0 +1,32 @@
+/*
+ * The format in which `communication.quantization` sends a vector of float32 values.
+ *
+ * The vector is padded with zeros to an even number of blocks of 64 values. A block's scale is its largest magnitude
+ * divided by the largest level (7 or 127), rounded to bfloat16. Each value is stored as the nearest level, in two's
+ * complement. The product of a level and a scale is exact in float32, so all processors decode the same bits, whether
+ * or not they fuse it with an addition. A block with NaN or infinity has a scale that is not finite, and so decodes to
+ * values that are not.
+ *
+ * The encoding is a row of 32-bit words: the levels of all blocks, then their scales. Both are interleaved for vector
+ * instructions. With w words per block, word j holds the levels j, j + w, j + 2w, … of its block, from the lowest bits.
+ * With b blocks, word j of the scales holds those of the blocks j and j + b/2.
+ */
+
+export type QuantizedBits = 4 | 8;
+
+export const blockElements = 64;
+const scaleBytes = 2;
+
+export function blockCount(elements: number): number {
+  return 2 * Math.ceil(elements / (2 * blockElements));
+}
+
+/** The length of the encoding of `elements` values, in 32-bit words. */
+export function quantizedWords(elements: number, bits: QuantizedBits): number {
+  return (blockCount(elements) * blockElements * quantizedElementBytes(bits)) / 4;
+}
+
+/** Includes the share of the scale. */
+export function quantizedElementBytes(bits: QuantizedBits): number {
+  return bits / 8 + scaleBytes / blockElements;
+}
