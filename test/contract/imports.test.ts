@@ -60,6 +60,7 @@ const workerLayers = [
   'memory',
   'timeline',
   'membership',
+  'transfer',
   'validation',
   'checkpoint',
   'model-files',
@@ -130,7 +131,7 @@ describe('import rules', () => {
     );
   });
 
-  it('lets only transport/grpc.ts, mutual-tls.ts and the control service import gRPC', () => {
+  it('lets only transport/grpc.ts, mutual-tls.ts and the services of the control port import gRPC', () => {
     assert.deepEqual(
       offenders(
         (s) => !/^worker\/(communication\/(transport\/grpc|auth\/mutual-tls)\.ts$|membership\/)/.test(s.file),

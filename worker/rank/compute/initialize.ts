@@ -6,7 +6,7 @@ import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
-import type { PieceReceivers } from '../../membership/pieces.ts';
+import type { PieceReceivers } from '../../transfer/pieces.ts';
 import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
@@ -74,7 +74,7 @@ async function readShare(
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
-  using peers = receivers && new (await import('../../membership/pieces.ts')).PieceSender(receivers);
+  using peers = receivers && new (await import('../../transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>

@@ -2,9 +2,9 @@ import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { AllReduceError, peerLostError } from '../communication/all-reduce-error.ts';
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
-import { channelOptions } from './channel.ts';
-import { chunkBytes } from './coordinator.ts';
-import { type Piece, PiecesClient, type PiecesServer, PiecesService, type Placed } from './generated/control.ts';
+import { channelOptions } from '../membership/channel.ts';
+import { chunkBytes } from '../membership/coordinator.ts';
+import { type Piece, PiecesClient, type PiecesServer, PiecesService, type Placed } from '../membership/generated/control.ts';
 
 /** How a rank reaches the others. It can be posted to another thread. */
 export interface PieceReceivers {

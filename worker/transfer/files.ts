@@ -5,8 +5,8 @@ import type { Credentials } from '@hayate/crds/credentials.ts';
 import { tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { chunksOf, type FileAccess } from '../storage/storage.ts';
 import { codeOf } from '../storage/storage-error.ts';
-import { channelOptions } from './channel.ts';
-import { chunkBytes, stream } from './coordinator.ts';
+import { channelOptions } from '../membership/channel.ts';
+import { chunkBytes, stream } from '../membership/coordinator.ts';
 import {
   type Chunk,
   type FileRequest,
@@ -14,7 +14,7 @@ import {
   FilesClient,
   type FilesServer,
   FilesService,
-} from './generated/control.ts';
+} from '../membership/generated/control.ts';
 
 /** Fits the header of a checkpoint. */
 const maxReadBytes = 128 << 20;

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { credentials } from '../../test/security/credentials.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { chunksOf, type FileAccess } from '../storage/storage.ts';
-import { type ControlPort, openControlPort } from './control-port.ts';
+import { type ControlPort, openControlPort } from '../membership/control-port.ts';
 import { RemoteFiles, serveFiles } from './files.ts';
 
 describe('the files of rank 0', function () {
