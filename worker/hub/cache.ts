@@ -1,13 +1,16 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
 import { mkdir, symlink, writeFile } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
+import { homedir, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs } from '../io/create-once.ts';
-import { huggingFaceHome } from './dataset.ts';
 
 export type Env = Readonly<Record<string, string | undefined>>;
+
+export function huggingFaceHome(env: Env): string {
+  return env['HF_HOME'] || join(env['XDG_CACHE_HOME'] || join(env['HOME'] || homedir(), '.cache'), 'huggingface');
+}
 
 export interface HubFile {
   name: string;

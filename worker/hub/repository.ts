@@ -96,11 +96,12 @@ function openFolder(folder: string): Repository {
 }
 
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
-  const [cache, client] = [new HubCache(model, env), new HubClient(model, env)];
+  const cache = new HubCache(model, env);
+  const client = new HubClient('model', model, env);
   // Without weights, the cache may be one that another rank is filling, or one from which no job can start.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
-  const listing = await client.list(revision, !isCached).catch((error: unknown) => {
+  const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
     if (error instanceof DataUnavailableError) return error;
     throw error;
   });

@@ -3,7 +3,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
-import { datasetFile, datasetResolver } from '../../hub/dataset.ts';
+import { datasetResolver, openDatasetFile } from '../../hub/dataset.ts';
 import { pinRevision } from '../../hub/revisions.ts';
 import { confine } from '../../io/local-files.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../program/program-error.ts';
@@ -38,11 +38,7 @@ const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? f
 /** @param folder which the links of a local file must not leave; by default the folder of the file */
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
-  if (/^hf:/i.test(String(file))) {
-    const { url, headers: token, isImmutable } = datasetFile(String(file), dataScope().host.env);
-    const version = async () => (isImmutable ? '' : undefined);
-    return Object.assign(new HttpFile(url, { headers: token, warn: dataScope().warn }), { version });
-  }
+  if (/^hf:/i.test(String(file))) return openDatasetFile(String(file), dataScope().host.env, dataScope().warn);
   if (isRemote(file)) {
     const url = URL.parse(String(file));
     if (url === null) throw new ProgramError('badBatch', `${redactUrls(String(file))} is not a valid URL`);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { datasetFile, datasetResolver } from '../../hub/dataset.ts';
+import { datasetResolver, openDatasetFile } from '../../hub/dataset.ts';
 import { createScope, withScope } from '../scope.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
@@ -116,10 +116,23 @@ describe('A corpus', function () {
       const { corpus } = await inScope(() => openCorpus(`hf://datasets/a/b/data/${pattern}`, { tokenizer }));
       assert.deepEqual([...corpus.ends], [2, 4]);
     }
-    const { url, headers } = datasetFile('hf://datasets/a/b@refs/convert/parquet/c d.parquet', { HF_TOKEN: 'secret' });
-    assert.equal(url.pathname, '/datasets/a/b/resolve/refs%2Fconvert%2Fparquet/c%20d.parquet');
-    assert.deepEqual(headers, { authorization: 'Bearer secret' });
+    const location = 'hf://datasets/a/b@refs/convert/parquet/c d.parquet';
+    await assert.rejects(openDatasetFile(location, { ...env, HF_TOKEN: 'secret' }, assert.fail).size(), /HTTP 404/);
+    const { url, headers } = server.requests.at(-1)!;
+    assert.equal(url, '/datasets/a/b/resolve/refs%2Fconvert%2Fparquet/c%20d.parquet');
+    assert.equal(headers.authorization, 'Bearer secret');
     for (const path of ['a/b', 'a/b/../../c.jsonl', '../a/b.jsonl'])
-      assert.throws(() => datasetFile(`hf://datasets/${path}`, {}), /not a file of a dataset/);
+      assert.throws(() => openDatasetFile(`hf://datasets/${path}`, {}, assert.fail), /not a file of a dataset/);
+  });
+
+  it('sends no request for a dataset with HF_HUB_OFFLINE, and says why it cannot be read', async () => {
+    publish(older, ['0.jsonl']);
+    const offline = { ...env, HF_HUB_OFFLINE: '1' };
+    const location = `hf://datasets/a/b@${older}/data/0.jsonl`;
+    const problem = /cannot read the dataset a\/b: HF_HUB_OFFLINE is set; unset it/;
+    const requests = server.requests.length;
+    await assert.rejects(datasetResolver(offline, async () => undefined, assert.fail)(location), problem);
+    assert.throws(() => openDatasetFile(location, offline, assert.fail), problem);
+    assert.equal(server.requests.length, requests);
   });
 });
