@@ -15,6 +15,7 @@ import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
 import { type OrderedEvaluation, orderEvaluation } from './plan-evaluation.ts';
 import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';
+import type { PlannedSharding } from './planned-sharding.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { foldRepeats } from './rewrites/fold-repeats.ts';
 import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './rewrites/micro-batches.ts';
@@ -25,7 +26,7 @@ export interface PlannerOptions extends SearchOptions, MachineOptions {
   /** Called for each strategy that is estimated. */
   onEstimate?: () => void;
   /** Called before a strategy is compiled. Another may follow if it does not fit. */
-  onCompile?: (strategy: Strategy) => void;
+  onCompile?: (sharding: PlannedSharding) => void;
 }
 
 export type PlanRequest = PlannerOptions & CaptureRequest<unknown>;
@@ -65,7 +66,7 @@ export class PlanBuilder {
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { compiler, bytesOf } = this.target;
     const ordered = this.orderEvaluation(strategy, step);
-    this.request.onCompile?.(strategy);
+    this.request.onCompile?.(step.sharding);
     const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;

@@ -10,7 +10,6 @@ import { shardCount } from '../checkpoint/state-buffer.ts';
 import type { Termination } from '../errors/termination.ts';
 import { formatValidation } from '../format.ts';
 import type { Announcement, Stop, ValidationDecision } from '../membership/generated/control.ts';
-import type { Member } from '../membership/member.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { type EarlyStoppingState, updateEarlyStopping } from '../validation/early-stopping.ts';
 import type { Monitor } from '../validation/monitor.ts';
@@ -67,7 +66,7 @@ class Attempt {
   readonly #resources: Resources;
   readonly #failure = new FirstFailure();
   readonly #tracker = new ValidationTracker();
-  readonly #joined = Promise.withResolvers<Member>();
+  readonly #joined = Promise.withResolvers<Group>();
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   readonly #shardServices = new DisposableStack();
   readonly #pretrained: PretrainedFiles;
@@ -94,7 +93,13 @@ class Attempt {
       if (this.#failure.hasFailed) throw new Error('the attempt has ended');
       this.#onReport({ kind: 'progress', download });
     });
-    this.#earlyLoad = new EarlyLoad(context, build.compute, this.#pretrained);
+    this.#earlyLoad = new EarlyLoad(context, {
+      compute: build.compute,
+      files: this.#pretrained,
+      retained,
+      joined: this.#joined.promise,
+      open: this.#shardServices,
+    });
 
     const warn = (message: string) => log.warn(message);
     const [survivor] = config.replacement?.survivors.map((address) => new RecoveryPeer(address, credentials)) ?? [];
@@ -102,13 +107,13 @@ class Attempt {
       store:
         config.rank === 0
           ? openRank0Store(cacheDirectory(context), warn, survivor)
-          : openPeerStore(this.#joined.promise, warn),
+          : openPeerStore(this.#joined.promise.then(({ member }) => member), warn),
       pinRevision: (revision, commit) =>
-        this.#failure.race(this.#joined.promise.then((member) => member.pinRevision(revision, commit))),
+        this.#failure.race(this.#joined.promise.then(({ member }) => member.pinRevision(revision, commit))),
       describeFolder: (name) =>
         config.rank === 0
           ? this.#describeFolder(name)
-          : this.#failure.race(this.#joined.promise.then((member) => member.describeFolder(name))),
+          : this.#failure.race(this.#joined.promise.then(({ member }) => member.describeFolder(name))),
       onReport: (report) => this.#onReport(report),
       flush: () => this.#saver?.flush(),
       onFailure: this.#failure.fail,
@@ -155,7 +160,7 @@ class Attempt {
     open.defer(group.close);
     this.#stopOnSigterm(group);
     await this.#failure.race(group.member.join());
-    this.#joined.resolve(group.member);
+    this.#joined.resolve(group);
     const ignored = ignoredSettings(config, this.#context.environment.names);
     if (config.rank === 0 && ignored !== undefined) this.#warn({ reason: 'SettingIgnored', message: ignored });
     // Compiling takes minutes. Only with Auto must it decide whether the weights span pods.
@@ -293,7 +298,7 @@ class Attempt {
   /** Logs a warning and has rank 0 report it, so that it becomes a condition of the job. */
   #warn(warning: Warning): void {
     this.#context.log.warn(warning.message);
-    void this.#joined.promise.then((member) => member.warn(warning));
+    void this.#joined.promise.then(({ member }) => member.warn(warning));
   }
 
   #onReport(report: Report): void {
@@ -311,10 +316,10 @@ class Attempt {
       case 'phase':
         return telemetry.enter(report.phase);
       case 'pretrained':
-        return void this.#pretrained.prefetch(report).catch(this.#failure.fail);
-      case 'replicated':
-        // A survivor reuses the buffer of its previous attempt.
-        return retained.buffer ? undefined : void this.#earlyLoad.start(report).catch(this.#failure.fail);
+        this.#pretrained.prefetch(report).catch(this.#failure.fail);
+        return void this.#earlyLoad.start(report.source.name).catch(this.#failure.fail);
+      case 'layout':
+        return this.#earlyLoad.propose(report.layout);
       case 'completions':
         return telemetry.generated(report);
       case 'step':

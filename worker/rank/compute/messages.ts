@@ -77,15 +77,6 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
 }
 
-/**
- * Sent before a plan with a replicated state compiles, if the model has pretrained weights. `initialize` may follow.
- */
-export interface ReplicatedState {
-  kind: 'replicated';
-  layout: StateLayout;
-  initialWeights: string;
-}
-
 /** Compute thread → main thread. */
 export type FromCompute =
   | ({ kind: 'progress' } & StartupProgress)
@@ -93,7 +84,8 @@ export type FromCompute =
   | { kind: 'snapshotProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   | PretrainedWeights
-  | ReplicatedState
+  /** Sent before a plan compiles. Another may follow if it does not fit. */
+  | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }

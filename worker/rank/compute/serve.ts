@@ -4,10 +4,8 @@ import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,
   hasShardedWeights,
-  mapTensors,
   shardCount,
   smallStateBytes,
-  specOf,
   totalBytes,
 } from '../../checkpoint/state-buffer.ts';
 import { openAllReduce } from '../../communication/open.ts';
@@ -21,6 +19,7 @@ import {
   hostMemoryProblem,
   type TracedTraining,
 } from '../../compile/build.ts';
+import { stateLayout } from '../../compile/initial-state.ts';
 import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -175,13 +174,11 @@ class Compute {
       rank: config.rank,
       onTraced: (traced) => {
         this.#traced = traced;
-        const { source, weights = [] } = traced.model.pretrained ?? {};
-        if (source === undefined || initialWeightsSource(opened.program, parameters, {}) !== undefined) return;
-        const names = new Set(weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
-        this.#post({ kind: 'pretrained', source, names });
+        if (initialWeightsSource(opened.program, parameters, {}) === undefined) this.#offerToLoad(traced);
       },
-      onCompile: ({ sharding }) => {
-        if (sharding === 'None') this.#offerToLoad(initialWeightsSource(opened.program, parameters, {}));
+      onCompile: (sharding) => {
+        const { initializers } = this.#traced!;
+        this.#post({ kind: 'layout', layout: stateLayout({ initializers, sharding }, config) });
       },
       choices: this.#store,
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
@@ -217,17 +214,11 @@ class Compute {
     });
   }
 
-  /** @param otherWeights the program's `initialWeights`, which replace those of the pretrained model */
-  #offerToLoad(otherWeights: string | undefined): void {
-    const { initializers, model } = this.#traced!;
-    const { pretrained } = model;
-    if (pretrained?.source === undefined || otherWeights !== undefined) return;
+  #offerToLoad({ initializers, model: { pretrained } }: TracedTraining): void {
+    if (pretrained?.source === undefined) return;
     checkDeclaredSize(pretrained, initializers);
-    this.#post({
-      kind: 'replicated',
-      layout: mapTensors(initializers, specOf),
-      initialWeights: pretrained.source.name,
-    });
+    const names = new Set(pretrained.weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
+    this.#post({ kind: 'pretrained', source: pretrained.source, names });
   }
 
   async #initialize(request: InitializeRequest): Promise<void> {

@@ -1,55 +1,94 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.ts';
+import { allocateState, hasShardedWeights, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
-import type { ReplicatedState } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
-import { type PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
+import type { Group } from '../group/group.ts';
+import type { Retained } from '../group/retained.ts';
+import { initializeWeights, type PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
+import { exchangePieces } from '../state/shard-group.ts';
 
-/** A state buffer that holds the state of step 0. */
+/** A state buffer that holds the state of step 0. With sharded weights, only rank 0's has the replicated tensors. */
 export interface LoadedState {
+  layout: StateLayout;
   buffer: TrainingState;
   /** How the initial weights match the model. */
   match: MatchSummary | undefined;
 }
 
+interface Parts {
+  compute: Pick<ComputeLink, 'initialize'>;
+  files: PretrainedFiles;
+  retained: Retained;
+  /** Resolves once this rank has joined. */
+  joined: Promise<Group>;
+  /** Collects what must be closed before the next attempt. */
+  open: DisposableStack;
+}
+
 /**
- * Loads the pretrained weights of a new job while its step compiles. That needs a replicated state: the shards of any
- * other are read by all ranks together, once they are connected.
+ * Loads the pretrained weights of a new job while rank 0 compiles. The other ranks learn of its plan only afterwards, so
+ * it tells them the layout of the state beforehand.
  */
 export class EarlyLoad {
   readonly #context: Context;
-  readonly #compute: Pick<ComputeLink, 'initialize'>;
-  readonly #files: Pick<PretrainedFiles, 'areReady'>;
-  #started: { layout: StateLayout; loading: Promise<LoadedState | undefined> } | undefined;
+  readonly #parts: Parts;
+  readonly #proposed = Promise.withResolvers<StateLayout>();
+  #loading: Promise<LoadedState | undefined> | undefined;
 
-  constructor(context: Context, compute: Pick<ComputeLink, 'initialize'>, files: Pick<PretrainedFiles, 'areReady'>) {
+  constructor(context: Context, parts: Parts) {
     this.#context = context;
-    this.#compute = compute;
-    this.#files = files;
+    this.#parts = parts;
   }
 
-  /** Only the first call has an effect. Throws WorkerError or StorageError. */
-  async start(state: ReplicatedState): Promise<void> {
-    this.#started ??= { layout: state.layout, loading: this.#load(state) };
-    await this.#started.loading;
+  /** All ranks must call it. Throws WorkerError or StorageError. */
+  async start(source: string): Promise<void> {
+    this.#loading = this.#load(source);
+    await this.#loading;
+  }
+
+  /** Takes the layout of a plan that is about to compile. Only the first call on rank 0 has an effect. */
+  propose(layout: StateLayout): void {
+    this.#proposed.resolve(layout);
   }
 
   /** Undefined if nothing was loaded, or if the search went on to another layout because the step did not fit. */
   async take(layout: StateLayout): Promise<LoadedState | undefined> {
-    const started = this.#started;
-    this.#started = undefined;
-    const loaded = await started?.loading;
-    return isDeepStrictEqual(started?.layout, layout) ? loaded : undefined;
+    const loaded = await this.#loading;
+    this.#loading = undefined;
+    return isDeepStrictEqual(loaded?.layout, layout) ? loaded : undefined;
   }
 
-  async #load({ layout, initialWeights }: ReplicatedState): Promise<LoadedState | undefined> {
-    const { config, settings } = this.#context;
+  async #load(source: string): Promise<LoadedState | undefined> {
+    const context = this.#context;
+    const { compute, files, retained, joined, open } = this.#parts;
+    const group = await joined;
+    const layout = await this.#agreeOnLayout(group);
+    if (layout === undefined) return undefined;
+    if (hasShardedWeights(layout)) {
+      const buffer = allocateState(layout);
+      using services = open.use(new DisposableStack());
+      const pieces = await exchangePieces(context, { group, retained }, buffer, services);
+      return { layout, buffer, match: await initializeWeights(context, compute, buffer, source, pieces, files) };
+    }
     // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
-    if (config.rank > 0 && settings.device === 'gpu') return undefined;
-    if (!(await this.#files.areReady())) return undefined;
+    const reads = context.config.rank === 0 || (context.settings.device === 'cpu' && files.areLocal);
+    if (!reads) return undefined;
     const buffer = allocateState(layout);
-    return { buffer, match: await readInitialWeights(this.#context, this.#compute, buffer, initialWeights) };
+    return { layout, buffer, match: await readInitialWeights(context, compute, buffer, source) };
+  }
+
+  /** This rank's layout, once rank 0 has the files. Undefined if the job may continue from a checkpoint or a survivor. */
+  async #agreeOnLayout({ member }: Group): Promise<StateLayout | undefined> {
+    const { rank } = this.#context.config;
+    const { files, retained } = this.#parts;
+    const isNew = retained.buffer === undefined && (rank > 0 || (await files.fetchIfNewJob()));
+    const proposed = isNew && rank === 0 ? await this.#proposed.promise : {};
+    const answers = await member.allGather('layout', isNew ? JSON.stringify(proposed) : '');
+    if (answers.includes('')) return undefined;
+    return mapTensors(JSON.parse(answers[0]!) as StateLayout, ({ shard, ...tensor }) =>
+      shard === undefined ? tensor : { ...tensor, shard: { index: rank % shard.count, count: shard.count } },
+    );
   }
 }

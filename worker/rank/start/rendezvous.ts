@@ -102,12 +102,9 @@ export async function rendezvous(
   const { config } = context;
   const { member } = group;
   const count = shardCount(layout);
-  const awaitDownload = async () => {
-    onPhase('downloading');
-    if (pretrained.isDownloading) await pretrained.fetch();
-    onPhase('loading');
-  };
-  if (count === undefined) await awaitDownload();
+  onPhase('downloading');
+  if (pretrained.isDownloading) await pretrained.fetch();
+  onPhase('loading');
   const loaded = await earlyLoad.take(layout);
   onPhase('connecting');
   const offered = await retained.snapshots?.offer();
@@ -134,10 +131,7 @@ export async function rendezvous(
   onPhase('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const initialize = async () => {
-    await awaitDownload();
-    return await initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
-  };
+  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
   const withProgram = { ...identified, program: [...context.program] };
   const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   const { restored, isRestored, savesNow } = await restoreWithPeers(
@@ -148,7 +142,8 @@ export async function rendezvous(
   );
   // Reading a corrupt checkpoint may have overwritten a part of what was loaded.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
-  const isEmpty = isRestored ? restored.isPartial === true : !isLoaded && expectsBroadcast(context, built);
+  const hasReplicated = isLoaded && !hasShardedWeights(layout);
+  const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(context, built);
   const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);

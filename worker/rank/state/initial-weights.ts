@@ -66,19 +66,23 @@ export class PretrainedFiles {
   /** Downloads them unless the job has a checkpoint to resume from. Throws WorkerError or StorageError. */
   async prefetch(weights: PretrainedWeights): Promise<void> {
     this.#weights = weights;
-    if (this.#context.config.rank === 0) await this.areReady();
+    if (this.#context.config.rank === 0) await this.fetchIfNewJob();
   }
 
-  /** Whether the job starts from these files, and this rank can read them. On rank 0, it waits for their download. */
-  async areReady(): Promise<boolean> {
-    const { rank, job, checkpoint } = this.#context.config;
-    if (this.#weights === undefined || checkpoint.resumeFrom !== undefined) return false;
-    if (rank > 0)
-      return job.attempt === 1 && this.#weights.source.adapter === undefined && isLocal(this.#weights.source);
+  /** On rank 0: whether the job starts from these files. If so, it waits for their download. */
+  async fetchIfNewJob(): Promise<boolean> {
+    const { job, checkpoint } = this.#context.config;
+    if (checkpoint.resumeFrom !== undefined) return false;
     const own = { directory: checkpointDirectory(this.#context), jobUid: job.uid };
     this.#isNewJob ??= listCheckpoints(own, jobStorage(this.#context)).then(({ length }) => length === 0);
     if (await this.#isNewJob) await this.fetch();
     return await this.#isNewJob;
+  }
+
+  /** Whether this rank can read all weights without rank 0. */
+  get areLocal(): boolean {
+    const source = this.#weights?.source;
+    return source !== undefined && source.adapter === undefined && isLocal(source);
   }
 
   /** Whether {@link prefetch} has begun a download, which may have ended since. */
@@ -127,6 +131,8 @@ function isLocal({ name, commit }: ModelLocation): boolean {
   return shards?.every((shard) => cache.find(commit, shard) !== undefined) === true;
 }
 
+type ReadingGroup = Pick<ShardGroup, 'allGather' | 'receivers' | 'isRemote'>;
+
 interface CachedFile {
   repository: string;
   commit: string;
@@ -143,7 +149,7 @@ export async function initializeWeights(
   compute: Pick<ComputeLink, 'initialize'>,
   state: TrainingState,
   source: string | undefined,
-  shards?: ShardGroup,
+  shards?: ReadingGroup,
   pretrained?: PretrainedFiles,
 ): Promise<MatchSummary | undefined> {
   if (source === undefined) return void (await compute.initialize({ state }));
@@ -200,7 +206,7 @@ function logMatch({ config, log }: Context, match: Initialized['match']): MatchS
 }
 
 /** False if the source is on a volume that this pod does not mount. A name that is no file may be on the Hub. */
-function canReach(source: string, programFolder: string, { isRemote }: ShardGroup): boolean {
+function canReach(source: string, programFolder: string, { isRemote }: ReadingGroup): boolean {
   if (jobIn(source) !== undefined) return !isRemote;
   if (source.startsWith('file:')) return existsSync(new URL(source));
   return !/^\.{0,2}\//.test(source) || existsSync(resolve(programFolder, source));

@@ -65,19 +65,18 @@ export async function openShardGroup(
 ): Promise<ShardGroup> {
   return {
     rank: context.config.rank,
-    allGather: (channel, value) => attempt.group.member.allGather(channel, value),
     ...(await exchangePieces(context, attempt, buffer, open)),
     ...(await openFiles(context, attempt, buffer, open)),
   };
 }
 
 /** Finds out where the other ranks accept pieces, and places and forwards theirs. They send none before a barrier. */
-async function exchangePieces(
+export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
-  { group, retained }: Attempt,
+  { group, retained }: Pick<Attempt, 'group' | 'retained'>,
   buffer: TrainingState,
   open: DisposableStack,
-): Promise<Pick<ShardGroup, 'receivers' | 'peers'>> {
+): Promise<Pick<ShardGroup, 'allGather' | 'receivers' | 'peers'>> {
   const { credentials } = group;
   // Only the first process of a worker has a control port.
   const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
@@ -94,7 +93,7 @@ async function exchangePieces(
       return distribute(piece, targets.get(piece.name)!, peers);
     }),
   );
-  return { receivers, peers };
+  return { allGather: (channel, value) => group.member.allGather(channel, value), receivers, peers };
 }
 
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for a model that needs `Full`. */
