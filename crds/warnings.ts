@@ -17,6 +17,7 @@ export const warningConditions = {
   LowHostMemory: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',
+  CompletionsCut: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',

@@ -6,11 +6,15 @@ import { elementsOf, type HostData } from '../engine/tensor.ts';
 import type { CompletionOptions } from '../program/define.ts';
 import { asProgramError } from '../program/program-error.ts';
 import type { Evaluator } from './evaluate.ts';
+import type { RunRequest } from './messages.ts';
 import { trainStep } from './train-step.ts';
 
 /** With `Full` sharding, each pass gathers all weights between pods, while every rank waits. */
 const maxFullyShardedSeconds = 60;
-const cutNote = ` [cut after ${maxFullyShardedSeconds} s: with sharding Full, each token gathers all weights]`;
+const cutNote = ` [cut after ${maxFullyShardedSeconds} s]`;
+const cutWarning =
+  `sample completions were cut after ${maxFullyShardedSeconds} s, because with sharding Full, each token gathers all ` +
+  'weights while every rank waits; use fewer or shorter prompts, lower maxNewTokens, or generate from the export';
 
 /** Runs the decoder's graph, and returns its outputs. */
 type Pass = (feeds: readonly HostData[]) => HostData[];
@@ -29,14 +33,15 @@ interface Planned extends CompletionOptions {
 export class Completions {
   readonly #training: CompiledTraining;
   readonly #evaluator: Evaluator;
-  readonly #clock: () => number;
+  readonly #clock: RunRequest['clock'];
+  readonly #post: RunRequest['post'];
   #planned: Planned | undefined;
 
-  /** @param clock monotonic milliseconds */
-  constructor(training: CompiledTraining, evaluator: Evaluator, clock: () => number) {
+  constructor({ training, clock, post }: Pick<RunRequest, 'training' | 'clock' | 'post'>, evaluator: Evaluator) {
     this.#training = training;
     this.#evaluator = evaluator;
     this.#clock = clock;
+    this.#post = post;
   }
 
   /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
@@ -80,6 +85,8 @@ export class Completions {
     } finally {
       close();
     }
+    if (sequences.some(({ hasEnded }) => !hasEnded))
+      this.#post({ kind: 'warning', reason: 'CompletionsCut', message: cutWarning });
     return sequences.map(({ prompt, tokens, added, hasEnded }) => {
       // Decoded with the prompt, because SentencePiece strips a leading space.
       const text = tokenizer.decode([...tokens, ...added]).slice(tokenizer.decode(tokens).length);

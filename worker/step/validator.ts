@@ -53,7 +53,7 @@ export function openValidator(
   });
   // Without periodic validation, only the final model is kept.
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
-  const completions = new Completions(training, evaluator, clock);
+  const completions = new Completions({ training, clock, post }, evaluator);
   const generate = async (step: number) => {
     // With early stopping, any validation may be the last.
     if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;

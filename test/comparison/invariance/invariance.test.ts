@@ -221,6 +221,16 @@ describe('splitting the global batch over ranks, accumulation steps and validati
     it('meets the budgets of random programs', () => checkRandomBudgets(1));
     it('meets them for 20 programs @long', () => checkRandomBudgets(20)).timeout(1_800_000);
 
+    it('cuts slow completions only with Full, says so, and releases the other ranks', async () => {
+      const job: Job = { program: 'languageModel', samples: 12, updates: 2, clockReadSeconds: 25 };
+      const whole = await train(job);
+      const sharded = await train({ ...job, ...shardings.Full, engine: 'xla' });
+      const [, start = ''] = /^(.+) \[cut after 60 s\]$/.exec(sharded.completions[0]!) ?? assert.fail('not cut');
+      assert.ok(whole.completions[0]!.startsWith(start) && whole.completions[0] !== start, start);
+      assert.deepEqual([whole.warnings, sharded.warnings], [[], ['CompletionsCut']]);
+      assertClose(sharded.metrics, whole.metrics);
+    });
+
     it('gathers weights in bfloat16', async () => {
       const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
       const sharded = await train({ ...job, ...shardings.Full, engine: 'xla', precision: 'bfloat16' });

@@ -40,6 +40,8 @@ export interface Job {
   validationEverySteps?: number;
   /** The clock advances by one second per step. */
   checkpointEverySeconds?: number;
+  /** The clock also advances by this much whenever it is read. */
+  clockReadSeconds?: number;
   /** How the validation of `step` ends the run. All others give a best model. Snapshots use the state buffer. */
   interruption?: { step: number; by: 'earlyStopping' | 'stopRequest' };
 }
@@ -50,7 +52,7 @@ export interface RankResult {
   /** One per optimizer update. */
   losses: number[];
   measures: readonly MetricSum[];
-  /** Those of `hayate validate`, and deviations from the memory plan. */
+  /** Those of `hayate validate`, deviations from the memory plan, and the reasons of conditions. */
   warnings: string[];
   completions: string[];
   peakBytes: number;
@@ -169,6 +171,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const checkpoints: TrainingState[] = [];
   const completions: string[] = [];
   let batches = 0;
+  let clockReads = 0;
   const { state, measuredPeakBytes: peakBytes } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
@@ -178,10 +181,11 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     steps: job.updates * accumulation,
     checkpointEverySteps: 5,
     checkpointEverySeconds: job.checkpointEverySeconds,
-    clock: () => 1000 * batches,
+    clock: () => 1000 * (batches + ++clockReads * (job.clockReadSeconds ?? 0)),
     post: (event) => {
       if (event.kind === 'snapshot') checkpoints.push(event.state);
       if (event.kind === 'completions') completions.push(...event.samples.map(({ completion }) => completion));
+      if (event.kind === 'warning' && event.reason !== undefined) warnings.push(event.reason);
       if (event.kind !== 'step') return;
       batches += 1;
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
