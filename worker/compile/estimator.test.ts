@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { computationOf } from '../engine/engine.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
+import { lowerComputation } from '../engine/xla/lowering/lower.ts';
 import { type BuildOptions, fromConfig } from '../hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { updateSeconds } from './budget/estimate.ts';
@@ -73,5 +74,17 @@ describe('the estimate of a deep model @integration', function () {
       };
     };
     assert.deepEqual(await workAt(48), await workAt(16));
+  });
+
+  it('gives the first layer the executables of the others', async () => {
+    const { builder } = await trace({ num_hidden_layers: 16 });
+    const strategy = { recomputation: 3, forwardSegments: 16, lossChunks: 1, microBatches: 1, regathered: 0 };
+    const { graph } = await builder.compile({ ...strategy, sharding: 'Optimizer' });
+    const device = { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 } as const;
+    for (const role of ['forward', 'backward']) {
+      const passes = graph.nodes.filter((node) => node.role === role);
+      const modules = Map.groupBy(passes, (node) => lowerComputation(computationOf(node), device).text);
+      assert.equal(Math.max(...modules.values().map(({ length }) => length)), 16, role);
+    }
   });
 });

@@ -160,7 +160,9 @@ function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
   // Of neighbours, those are kept that leave the embedding's scaling and the final normalization out of the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? cuts.at(-1) : cuts[0]!));
+  // A cut after the statistics of the first normalization is only nearly as narrow, and would make its block differ.
+  const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1);
+  return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
 /** Cuts after every few blocks, and around all of them. Wider parts before and after them are cut by their cost. */

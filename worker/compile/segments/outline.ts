@@ -13,6 +13,7 @@ import { selectRecomputed } from '../recomputation/select.ts';
 import { batchMatMuls } from '../rewrites/batch-matmuls.ts';
 import { chunkBarriers } from '../rewrites/chunk-loss.ts';
 import { fuseReluLimit } from '../rewrites/fuse-relu-limit.ts';
+import { shapeEmbeddings } from '../rewrites/shape-embeddings.ts';
 import { splitBatchNorm } from '../rewrites/split-batch-norm.ts';
 import { assignElementTypes } from './mixed-precision.ts';
 import { comparedValues, recomputedNodes } from './recompute.ts';
@@ -43,7 +44,7 @@ function once<T>(graph: Graph, key: string, analyse: () => T): T {
 }
 
 function rewrite(captured: Graph): Graph {
-  return once(captured, 'rewrite', () => splitBatchNorm(batchMatMuls(fuseReluLimit(captured))));
+  return once(captured, 'rewrite', () => shapeEmbeddings(splitBatchNorm(batchMatMuls(fuseReluLimit(captured)))));
 }
 
 /** @param hasPeers whether there is communication to overlap */

@@ -1,0 +1,18 @@
+import { type Graph, inputsOf } from '../../graph/graph.ts';
+
+/**
+ * An embedding gathers flat rows, and reshapes them. This makes the gather itself return that shape. The first of a
+ * model's equal layers then has the same parameters as the others, and shares their executables.
+ */
+export function shapeEmbeddings(graph: Graph): Graph {
+  if (graph.repeats === undefined) return graph;
+  const values = [...graph.values];
+  for (const { kernel, outputs, layer } of graph.nodes) {
+    if (kernel !== 'GatherV2' || layer > graph.repeats.firstLayer) continue;
+    const rows = values[outputs[0]!]!;
+    const readers = graph.nodes.filter((node) => inputsOf(node).includes(rows.id));
+    if (readers.length === 0 || readers.some((reader) => reader.kernel !== 'Reshape')) continue;
+    values[rows.id] = { ...rows, shape: values[readers[0]!.outputs[0]!]!.shape };
+  }
+  return { ...graph, values };
+}
