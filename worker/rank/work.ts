@@ -107,7 +107,10 @@ class Attempt {
       store:
         config.rank === 0
           ? openRank0Store(cacheDirectory(context), warn, survivor)
-          : openPeerStore(this.#joined.promise.then(({ member }) => member), warn),
+          : openPeerStore(
+              this.#joined.promise.then(({ member }) => member),
+              warn,
+            ),
       pinRevision: (revision, commit) =>
         this.#failure.race(this.#joined.promise.then(({ member }) => member.pinRevision(revision, commit))),
       describeFolder: (name) =>

@@ -5,7 +5,7 @@
  * and 12 GiB of memory.
  */
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempDisposableSync, mkdtempSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -18,6 +18,13 @@ import { thisMachine } from '../document.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 const examples = path.join(root, 'deploy/examples/hugging-face');
+
+const pythonImports = 'from trl import SFTTrainer; from transformers import AutoTokenizer, LlamaForCausalLM';
+/**
+ * Each of Hayate's workers has one thread too. Idle threads that spin would double TRL's CPU time, and
+ * `torch.set_num_threads` does not reach every BLAS.
+ */
+const oneThread = { OMP_NUM_THREADS: '1', MKL_NUM_THREADS: '1', OPENBLAS_NUM_THREADS: '1' };
 
 /** `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
@@ -33,8 +40,11 @@ export async function run(argv: string[]): Promise<void> {
   mkdirSync(path.dirname(cacheRoot(cacheOf('hayate'))), { recursive: true });
   symlinkSync(cacheRoot(process.env), cacheRoot(cacheOf('hayate')));
 
+  // So does Python's bytecode, which the tests' environment is installed without.
+  execFileSync(python, ['-c', pythonImports], { env: { ...process.env, PYTHONDONTWRITEBYTECODE: undefined } });
+
   const measure = (name: string, command: string[]) =>
-    timed(command, mkdtempSync(path.join(directory.path, 'run-')), { ...process.env, ...cacheOf(name) });
+    timed(command, mkdtempSync(path.join(directory.path, 'run-')), { ...process.env, ...oneThread, ...cacheOf(name) });
   const cli = [process.execPath, path.join(root, 'deploy/cli/hayate.js')];
   const hayate = async (...options: string[]) => {
     const { cpuSeconds, lines } = await measure('hayate', [

@@ -15,8 +15,6 @@ import trl
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 
-# Each of Hayate's workers has one thread too. Idle threads that spin would count as CPU time.
-torch.set_num_threads(1)
 chats = [json.loads(line) for line in open(sys.argv[1])]
 held_out = chats[-3:]
 tokenizer = transformers.AutoTokenizer.from_pretrained(MODEL)

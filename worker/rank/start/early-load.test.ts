@@ -35,7 +35,12 @@ async function load(shards: number, { isNewJob = true, survivor = -1, device = '
   const allGather = openAllGather();
   const reads = new Map<number, number | undefined>();
   const loads = ranks.map((rank) => {
-    const config = { rank, job: { attempt: 2 }, training: { program: { builtin: 'causal-lm' } }, checkpoint: { directory: '/c' } };
+    const config = {
+      rank,
+      job: { attempt: 2 },
+      training: { program: { builtin: 'causal-lm' } },
+      checkpoint: { directory: '/c' },
+    };
     const context = { config, environment: { podIp: host }, settings: { device } } as Context;
     const member = { allGather: (channel: string, value: string) => allGather(rank, channel, value) };
     const group = { member, credentials, host: async () => host, rank0: () => '' } as unknown as Group;
@@ -56,7 +61,10 @@ async function load(shards: number, { isNewJob = true, survivor = -1, device = '
   await Promise.all(loads.map((each) => each.start('test/llama')));
   const haveLoaded = (count: number) =>
     Promise.all(loads.map(async (each, rank) => (await each.take(layoutOf(rank, count))) !== undefined));
-  return { reads: ranks.filter((rank) => reads.has(rank)).map((rank) => reads.get(rank) ?? `all on ${rank}`), haveLoaded };
+  return {
+    reads: ranks.filter((rank) => reads.has(rank)).map((rank) => reads.get(rank) ?? `all on ${rank}`),
+    haveLoaded,
+  };
 }
 
 describe('pretrained weights while rank 0 compiles', () => {

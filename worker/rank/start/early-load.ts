@@ -28,8 +28,8 @@ interface Parts {
 }
 
 /**
- * Loads the pretrained weights of a new job while rank 0 compiles. The other ranks learn of its plan only afterwards, so
- * it tells them the layout of the state beforehand.
+ * Loads the pretrained weights of a new job while rank 0 compiles. The other ranks learn of its plan only afterwards,
+ * so it tells them the layout of the state beforehand.
  */
 export class EarlyLoad {
   readonly #context: Context;
@@ -79,7 +79,7 @@ export class EarlyLoad {
     return { layout, buffer, match: await readInitialWeights(context, compute, buffer, source) };
   }
 
-  /** This rank's layout, once rank 0 has the files. Undefined if the job may continue from a checkpoint or a survivor. */
+  /** This rank's layout, once rank 0 has the files. Undefined if the job has a checkpoint or a survivor. */
   async #agreeOnLayout({ member }: Group): Promise<StateLayout | undefined> {
     const { rank } = this.#context.config;
     const { files, retained } = this.#parts;
