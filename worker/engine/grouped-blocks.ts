@@ -1,37 +1,37 @@
 import type { KernelCall } from './kernel-call.ts';
 import { elementsOf } from './tensor.ts';
 
-/**
- * How XLA's grouped matmul cuts its rows into blocks of a static size, each of which has rows of one group only. Every
- * group has a first block, which is multiplied with the weights where they are. An extra block copies its matrix.
+/*
+ * How XLA's grouped matmul cuts its rows into blocks of a static size, each of which has rows of one group only. Larger
+ * blocks copy fewer weights, and waste more rows.
  */
-export interface Blocking {
-  firstRows: number;
-  /** Of an extra block. */
+
+const aligned = (size: number, rows: number) => Math.min(rows, 16 * Math.ceil(size / 16));
+
+/** Every group has a first block, which is multiplied with the weights in place. An extra block copies its matrix. */
+export interface GpuBlocking {
   blockRows: number;
   /** Enough for any routing, so no row is dropped. */
   maxExtraBlocks: number;
 }
 
 /** Copying a matrix takes at least as long as multiplying it with this many rows. */
-const minBlockRows = { cpu: 128, gpu: 256 };
+const minGpuBlockRows = 256;
 
-/** A CPU's first blocks hold a balanced routing, whose groups are a little above or below the mean. */
-const cpuCapacityFactor = 1.125;
+/** A GPU multiplies all blocks, which with half the mean size of a group are 1.5 times the rows. */
+export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
+  const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
+  // A group's first block makes up for the padding of its last, so one group with all rows needs the most.
+  return { blockRows, maxExtraBlocks: Math.max(1, Math.floor((rows - 1) / blockRows)) };
+}
 
-/**
- * Larger blocks copy fewer weights, and waste more rows. A GPU multiplies all blocks, which with half the mean size of
- * a group are 1.5 times the rows. A CPU stops at the last block in use.
- */
-export function blockingOf(rows: number, numGroups: number, device: 'cpu' | 'gpu'): Blocking {
-  const meanRows = rows / numGroups;
-  const aligned = (size: number) => Math.min(rows, 16 * Math.ceil(size / 16));
-  const blockRows = aligned(Math.max(meanRows / 2, minBlockRows[device]));
-  const firstRows = device === 'gpu' ? blockRows : aligned(cpuCapacityFactor * meanRows);
-  // A group with extra blocks has filled its first, which makes up for the padding of its last if that is no larger.
-  const groupsWithExtras = blockRows <= firstRows ? 1 : Math.min(numGroups, Math.floor(rows / (firstRows + 1)));
-  const padded = rows + groupsWithExtras * (blockRows - 1 - firstRows);
-  return { firstRows, blockRows, maxExtraBlocks: Math.max(1, Math.floor(padded / blockRows)) };
+/** A large block holds a group of a balanced routing, which is a little above or below the mean. */
+const cpuCapacityFactor = 1.0625;
+
+/** A CPU multiplies as many large blocks as a group fills, and small ones for the rest. */
+export function cpuBlockRows(rows: number, numGroups: number): { large: number; small: number } {
+  const large = aligned((cpuCapacityFactor * rows) / numGroups, rows);
+  return { large, small: aligned(large / 4, rows) };
 }
 
 /** A GroupedLinear or its GroupedLinearGrad. */
@@ -60,7 +60,7 @@ export function groupedMatMulOf(
 export interface BlockedWork {
   /** On a CPU, those of a balanced routing. */
   macs: number;
-  /** The elements of the rows in blocks, and of the matrices of the extra blocks. Each is written and read once. */
+  /** The elements of the copies of rows and matrices. On a CPU, those of one block of each size. */
   temporaries: number;
 }
 
@@ -68,12 +68,15 @@ export function blockedWork(
   { rows, numGroups, features, isGradient }: GroupedMatMul,
   device: 'cpu' | 'gpu',
 ): BlockedWork {
-  const { firstRows, blockRows, maxExtraBlocks } = blockingOf(rows, numGroups, device);
   const matrix = features[0] * features[1];
-  const allRows = numGroups * firstRows + maxExtraBlocks * blockRows;
-  const ofRows = allRows * (features[0] + features[1]);
-  if (device === 'cpu') return { macs: numGroups * firstRows * matrix, temporaries: ofRows + matrix };
+  const perRow = features[0] + features[1];
+  if (device === 'cpu') {
+    const { large } = cpuBlockRows(rows, numGroups);
+    return { macs: Math.min(numGroups, rows) * large * matrix, temporaries: 2 * (large * perRow + matrix) };
+  }
+  const { blockRows, maxExtraBlocks } = gpuBlocking(rows, numGroups);
+  const allRows = (numGroups + maxExtraBlocks) * blockRows;
   // The gradient adds up its blocks with another matmul.
   const summedRows = isGradient ? numGroups * maxExtraBlocks : 0;
-  return { macs: (allRows + summedRows) * matrix, temporaries: ofRows + maxExtraBlocks * matrix };
+  return { macs: (allRows + summedRows) * matrix, temporaries: allRows * perRow + maxExtraBlocks * matrix };
 }

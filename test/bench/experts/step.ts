@@ -1,4 +1,5 @@
 /** Hayate's side of the CPU part of `npm run bench -- experts`. Its argument is a {@link StepCase}. */
+import assert from 'node:assert/strict';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
 import { start } from '../../../worker/hugging-face/testing/fine-tune.ts';
@@ -26,7 +27,7 @@ export interface StepResult {
 
 const { model, batches, batchSize, length, steps } = JSON.parse(process.argv[2]!) as StepCase;
 const { build } = await fromPretrained(model);
-const warmUpSteps = 2;
+const warmUpSteps = 1;
 const schedule = batches.flatMap((batch, at) =>
   Array.from({ length: at === 0 ? warmUpSteps + steps : steps }, () => batch),
 );
@@ -45,21 +46,27 @@ const program = defineTraining({
   },
 });
 
-const { training, state } = await start(program, await openEngine('xla'), {}, batchSize);
-const ends: { cpuSeconds: number; loss: number }[] = [];
+const engine = await openEngine('xla');
+const { training, state } = await start(program, engine, {}, batchSize);
+const losses: number[] = [];
+const cpuSecondsAfter: number[] = [];
 await trainSingleRank(training, {
   state,
-  // The last step also waits for the final state.
-  steps: schedule.length + 1,
+  steps: schedule.length,
   checkpointEverySteps: Number.MAX_SAFE_INTEGER,
-  post(message) {
+  post: (message) => void (message.kind === 'step' && losses.push(message.loss!)),
+  // This is called at the end of each step. The step's message may come a step later, so it cannot time the step.
+  stopAfter() {
+    engine.mark();
     const { user, system } = process.cpuUsage();
-    if (message.kind === 'step') ends.push({ cpuSeconds: (user + system) / 1e6, loss: message.loss! });
+    cpuSecondsAfter.push((user + system) / 1e6);
+    return undefined;
   },
 });
+assert.equal(cpuSecondsAfter.length, schedule.length);
 const results = batches.map(({ routing }, at): StepResult => {
-  const own = ends.slice(warmUpSteps - 1 + at * steps, warmUpSteps + (at + 1) * steps);
-  const cpuSeconds = (own.at(-1).cpuSeconds - own[0]!.cpuSeconds) / steps;
-  return { side: 'Hayate', routing, cpuSeconds, firstLoss: own[1]!.loss };
+  const first = warmUpSteps + at * steps;
+  const cpuSeconds = (cpuSecondsAfter[first + steps - 1]! - cpuSecondsAfter[first - 1]!) / steps;
+  return { side: 'Hayate', routing, cpuSeconds, firstLoss: losses[first]! };
 });
 console.log(JSON.stringify(results));

@@ -6,7 +6,9 @@ reference.py generate  the prompt tokens and the greedy answers of transformers
 reference.py margins   DPO's mean reward margin of an adapter, and of its merged export
 """
 
+import datetime
 import json
+import re
 import sys
 import tempfile
 
@@ -74,6 +76,9 @@ def evaluate(name, chats):
     """An answer is what its turn adds to the prompt, up to the token that ends it."""
     model, tokenizer = load(name)
     losses, counts = [], 0
+    # Granite's system prompt has the date, which Hayate fixes.
+    fixed_date = lambda call: repr(datetime.date(2024, 7, 26).strftime(call[1]))
+    tokenizer.chat_template = re.sub(r"strftime_now\('(.*?)'\)", fixed_date, tokenizer.chat_template)
     for chat in chats:
         encode = lambda length, **options: tokenizer.apply_chat_template(chat[:length], **options)["input_ids"]
         answers = [at for at, message in enumerate(chat) if message["role"] == "assistant"]

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import type { Computation } from '../../../computation.ts';
-import { blockingOf } from '../../../grouped-blocks.ts';
+import { gpuBlocking } from '../../../grouped-blocks.ts';
 import { mapInputs } from '../../../kernel-call.ts';
 import { openEngine } from '../../../open.ts';
 import { generator } from '../../../random.ts';
@@ -85,15 +85,15 @@ function expectedOf(operands: readonly HostData[]): Float64Array[] {
   return [y!, dx!, dw!];
 }
 
-describe('the blocks of a grouped matmul', () => {
+describe('the blocks of a grouped matmul on a GPU', () => {
   it('hold every routing', () => {
     const sizes = fc.array(fc.oneof(fc.nat(40), fc.nat(3000)), { minLength: 1, maxLength: 40 });
     fc.assert(
-      fc.property(sizes, fc.constantFrom('cpu', 'gpu'), (groupSizes, device) => {
+      fc.property(sizes, (groupSizes) => {
         const rows = groupSizes.reduce((sum, size) => sum + size);
         fc.pre(rows > 0);
-        const { firstRows, blockRows, maxExtraBlocks } = blockingOf(rows, groupSizes.length, device);
-        const extras = groupSizes.map((size) => Math.ceil(Math.max(0, size - firstRows) / blockRows));
+        const { blockRows, maxExtraBlocks } = gpuBlocking(rows, groupSizes.length);
+        const extras = groupSizes.map((size) => Math.ceil(Math.max(0, size - blockRows) / blockRows));
         assert.ok(extras.reduce((sum, count) => sum + count) <= maxExtraBlocks);
       }),
       { numRuns: 2000 },

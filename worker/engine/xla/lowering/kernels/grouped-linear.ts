@@ -1,8 +1,8 @@
-import { type Blocking, blockingOf } from '../../../grouped-blocks.ts';
+import { cpuBlockRows, gpuBlocking } from '../../../grouped-blocks.ts';
 import { elementsOf } from '../../../tensor.ts';
 import type { GroupedLinearAttrs } from '../../../tfjs/layers/grouped-linear.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
-import { argsort, dynamicRow, forLoop, withDynamicRow } from '../stablehlo/control.ts';
+import { argsort, type Capture, dynamicRow, forLoop, withDynamicRow } from '../stablehlo/control.ts';
 import {
   add,
   compare,
@@ -17,6 +17,7 @@ import {
   operandType,
   reshape,
   scan,
+  scatter,
   select,
   sizeOf,
   sub,
@@ -29,9 +30,24 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 /*
  * The grouped matmul from ordinary ops, because XLA expands `ragged_dot` to a product with all groups. An assignment is
  * an index into `groups`: one token and one of its k matrices. The assignments are sorted by group and cut into blocks;
- * see grouped-blocks.ts. The first blocks are one batched matmul with the weights. The extra blocks are another on a
- * GPU, where a loop of unknown length would wait for the host in each iteration. On a CPU they are such a loop.
+ * see grouped-blocks.ts. A CPU loops over the blocks in use. A GPU multiplies all blocks at once, because a loop of
+ * unknown length would wait for the host in each iteration.
  */
+
+interface Sorted {
+  /** The assignments in the order of their groups. */
+  order: Tensor;
+  /** For each group, its range of `order`. */
+  starts: Tensor;
+  sizes: Tensor;
+}
+
+/** Equal ops are emitted once, so all matmuls of a layer share one sort and one layout. */
+function sortByGroup(groups: Tensor, numGroups: number): Sorted {
+  const groupOf = reshape(groups, [elementsOf(groups.shape)]);
+  const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
+  return { order: argsort(groupOf), starts: sub(scan('sum', sizes, 0), sizes), sizes };
+}
 
 /** `[blocks, rows]`, or `[rows]` for one block. */
 interface Blocks {
@@ -40,120 +56,173 @@ interface Blocks {
   isUsed: Tensor;
 }
 
-interface Layout extends Blocking {
+const column = (x: Tensor) => reshape(x, [...x.shape, 1]);
+
+function blocksAt(order: Tensor, firstPositions: Tensor, groupEnds: Tensor, blockRows: number): Blocks {
+  const positions = add(column(firstPositions), order.builder.iota([blockRows], 0));
+  return { assignments: materialize(gather(order, [positions])), isUsed: compare(positions, '<', column(groupEnds)) };
+}
+
+/** The rows of `x` for some assignments. A matrix has one row for all `k` assignments of a token. */
+function rowsOf(x: Tensor, k: number, assignments: Tensor): Tensor {
+  if (x.shape.length === 2) return gather(x, [div(assignments, k)]);
+  return gather(reshape(x, [sizeOf(x, 0) * k, sizeOf(x, -1)]), [assignments]);
+}
+
+/** Like {@link rowsOf}, with zeros for padding. */
+function usedRowsOf(x: Tensor, k: number, { assignments, isUsed }: Blocks): Tensor {
+  return select(column(isUsed), rowsOf(x, k, assignments), 0);
+}
+
+type LinearInputs = Inputs<'x' | 'weights' | 'groups'>;
+type GradientInputs = Inputs<'x' | 'dy' | 'groups'>;
+
+/** A group with rows, inside the loop over them. */
+interface Group {
+  index: Tensor;
+  inner: Capture;
+  /** Replaces `initial` by the result of `body` for each block of the group. */
+  forEachBlock(initial: Tensor, body: (block: Blocks, carried: Tensor, inner: Capture) => Tensor): Tensor;
+}
+
+/** Replaces `initial` by the result of `body` for each group that has rows, in ascending order. */
+function forEachGroup(
+  groups: Tensor,
+  numGroups: number,
+  initial: Tensor,
+  body: (group: Group, carried: Tensor) => Tensor,
+): Tensor {
+  const { order, starts, sizes } = sortByGroup(groups, numGroups);
+  const { large, small } = cpuBlockRows(sizeOf(order, 0), numGroups);
+  const hasRows = min(sizes, 1);
+  const usedFirst = argsort(sub(1, hasRows));
+  return forLoop(sum(hasRows), initial, (at, carried, inner) => {
+    const index = dynamicRow(inner(usedFirst), at);
+    const start = dynamicRow(inner(starts), index);
+    const size = dynamicRow(inner(sizes), index);
+    // A rest of more than half a large block gets a whole one.
+    const largeCount = div(add(size, Math.ceil(large / 2) - 1), large);
+    const inLarge = min(mul(largeCount, large), size);
+    const runs = [
+      { blockRows: large, count: largeCount, first: start },
+      { blockRows: small, count: div(add(sub(size, inLarge), small - 1), small), first: add(start, inLarge) },
+    ];
+    const end = add(start, size);
+    const forEachBlock: Group['forEachBlock'] = (before, ofBlock) =>
+      runs.reduce(
+        (soFar, { blockRows, count, first }) =>
+          forLoop(count, soFar, (block, current, inBlock) => {
+            const position = add(mul(block, blockRows), inBlock(first));
+            return ofBlock(blocksAt(inBlock(order), position, inBlock(end), blockRows), current, inBlock);
+          }),
+        before,
+      );
+    return body({ index, inner, forEachBlock }, carried);
+  });
+}
+
+function linearOnCpu(
+  { x, weights, groups }: LinearInputs,
+  { transposed, sums }: GroupedLinearAttrs,
+  { precision, builder }: Context,
+): Tensor {
+  const [tokens, k] = groups.shape as [number, number];
+  const outputs = sizeOf(weights, transposed ? 2 : 1);
+  const rows = sums ? tokens : tokens * k;
+  const zeros = builder.constant(0, 'f32', [rows, outputs]);
+  const y = forEachGroup(groups, sizeOf(weights, 0), zeros, (group, before) => {
+    const matrix = dynamicRow(group.inner(weights), group.index);
+    return group.forEachBlock(before, ({ assignments, isUsed }, current, inner) => {
+      const equation = transposed ? 'ri,io->ro' : 'ri,oi->ro';
+      const product = einsum(equation, rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
+      // Padding goes to a row that does not exist. A CPU scatters sequentially, so the sums are deterministic.
+      const targets = select(isUsed, sums ? div(assignments, k) : assignments, rows);
+      return scatter(current, [targets], product, add);
+    });
+  });
+  return convert(sums ? y : reshape(y, [tokens, k, outputs]), operandType(precision));
+}
+
+function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { precision, builder }: Context): Tensor {
+  const k = sizeOf(groups, 1);
+  const matrixShape = [sizeOf(dy, -1), sizeOf(x, -1)];
+  const zeros = builder.constant(0, 'f32', [numGroups, ...matrixShape]);
+  return forEachGroup(groups, numGroups, zeros, (group, before) =>
+    group.forEachBlock(before, (block, gradient, inner) => {
+      const dyRows = usedRowsOf(inner(dy), k, block);
+      const product = einsum('ro,ri->oi', dyRows, rowsOf(inner(x), k, block.assignments), precision, 'f32');
+      const index = inner(group.index);
+      return withDynamicRow(gradient, index, add(dynamicRow(gradient, index), product));
+    }),
+  );
+}
+
+interface GpuLayout {
   first: Blocks;
   extra: Blocks;
   /** `[maxExtraBlocks]`. */
   groupOfExtra: Tensor;
-  /** The number of extra blocks in use, which come first. */
-  extraCount: Tensor;
   /** For each assignment, its row among those of all first blocks and then all extra blocks. */
   slots: Tensor;
 }
 
-/** Equal ops are emitted once, so all matmuls of a layer share one layout. */
-function layOut(groups: Tensor, numGroups: number, { platform, builder }: Context): Layout {
+function layOutForGpu(groups: Tensor, numGroups: number): GpuLayout {
   const rows = elementsOf(groups.shape);
-  const blocking = blockingOf(rows, numGroups, platform === 'cpu' ? 'cpu' : 'gpu');
-  const { firstRows, blockRows, maxExtraBlocks } = blocking;
-  const column = (x: Tensor) => reshape(x, [sizeOf(x, 0), 1]);
-  const groupOf = reshape(groups, [rows]);
-  const order = argsort(groupOf);
-  const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
-  const ends = scan('sum', sizes, 0);
-  const starts = sub(ends, sizes);
-  const blocksAt = (firstPositions: Tensor, groupEnds: Tensor, length: number): Blocks => {
-    const positions = add(column(firstPositions), builder.iota([length], 0));
-    return { assignments: materialize(gather(order, [positions])), isUsed: compare(positions, '<', column(groupEnds)) };
-  };
+  const { blockRows, maxExtraBlocks } = gpuBlocking(rows, numGroups);
+  const { order, starts, sizes } = sortByGroup(groups, numGroups);
+  const ends = add(starts, sizes);
 
-  const extraCounts = div(add(max(sub(sizes, firstRows), 0), blockRows - 1), blockRows);
+  const extraCounts = div(max(sub(sizes, 1), 0), blockRows);
   const extraEnds = scan('sum', extraCounts, 0);
   const extraStarts = sub(extraEnds, extraCounts);
-  const block = builder.iota([maxExtraBlocks], 0);
+  const block = groups.builder.iota([maxExtraBlocks], 0);
   const groupOfExtra = min(sum(compare(extraEnds, '<=', column(block)), [1]), numGroups - 1);
   const ofExtra = (byGroup: Tensor) => gather(byGroup, [groupOfExtra]);
-  const extraPositions = add(add(ofExtra(starts), firstRows), mul(sub(block, ofExtra(extraStarts)), blockRows));
+  const extraPositions = add(add(ofExtra(starts), blockRows), mul(sub(block, ofExtra(extraStarts)), blockRows));
 
+  const groupOf = reshape(groups, [rows]);
   const rank = sub(argsort(order), gather(starts, [groupOf]));
-  const firstSlots = add(mul(groupOf, firstRows), rank);
-  const extraSlots = add(mul(gather(extraStarts, [groupOf]), blockRows), add(rank, (numGroups - 1) * firstRows));
+  const firstSlots = add(mul(groupOf, blockRows), rank);
+  const extraSlots = add(mul(gather(extraStarts, [groupOf]), blockRows), add(rank, (numGroups - 1) * blockRows));
   return {
-    ...blocking,
-    first: blocksAt(starts, ends, firstRows),
-    extra: blocksAt(extraPositions, ofExtra(ends), blockRows),
+    first: blocksAt(order, starts, ends, blockRows),
+    extra: blocksAt(order, extraPositions, ofExtra(ends), blockRows),
     groupOfExtra,
-    extraCount: sum(extraCounts),
-    slots: materialize(reshape(select(compare(rank, '<', firstRows), firstSlots, extraSlots), groups.shape)),
+    slots: materialize(reshape(select(compare(rank, '<', blockRows), firstSlots, extraSlots), groups.shape)),
   };
 }
 
-/** The rows of `x` for some assignments. A matrix has one row for all assignments of a token. */
-function rowsOf(x: Tensor, groups: Tensor, assignments: Tensor): Tensor {
-  if (x.shape.length === 2) return gather(x, [div(assignments, sizeOf(groups, 1))]);
-  return gather(reshape(x, [elementsOf(groups.shape), sizeOf(x, -1)]), [assignments]);
-}
-
-function groupedLinear(
-  { x, weights, groups }: Inputs<'x' | 'weights' | 'groups'>,
+function linearOnGpu(
+  { x, weights, groups }: LinearInputs,
   { transposed, sums }: GroupedLinearAttrs,
-  context: Context,
+  { precision }: Context,
 ): Tensor {
-  const { precision, platform, builder } = context;
   const type = operandType(precision);
-  const { first, extra, groupOfExtra, extraCount, slots } = layOut(groups, sizeOf(weights, 0), context);
-  const matrix = transposed ? 'io' : 'oi';
-  const outputs = sizeOf(weights, transposed ? 2 : 1);
-  const multiply = ({ assignments }: Blocks, matrices: Tensor) =>
-    einsum(`bri,b${matrix}->bro`, rowsOf(convert(x, type), groups, assignments), matrices, precision);
-  const multiplyExtra = () => {
-    if (platform !== 'cpu') return multiply(extra, gather(convert(weights, type), [groupOfExtra]));
-    const zeros = builder.constant(0, type, [...extra.assignments.shape, outputs]);
-    return forLoop(extraCount, zeros, (block, products, inner) => {
-      const rows = rowsOf(inner(x), groups, dynamicRow(inner(extra.assignments), block));
-      const ofGroup = dynamicRow(inner(weights), dynamicRow(inner(groupOfExtra), block));
-      return withDynamicRow(products, block, einsum(`ri,${matrix}->ro`, rows, ofGroup, precision));
-    });
+  const { first, extra, groupOfExtra, slots } = layOutForGpu(groups, sizeOf(weights, 0));
+  const multiply = ({ assignments }: Blocks, matrices: Tensor) => {
+    const rows = rowsOf(convert(x, type), sizeOf(groups, 1), assignments);
+    const products = einsum(transposed ? 'bri,bio->bro' : 'bri,boi->bro', rows, matrices, precision);
+    return reshape(products, [elementsOf(assignments.shape), sizeOf(products, 2)]);
   };
-
-  const asRows = (blocks: Tensor) => reshape(blocks, [elementsOf(blocks.shape) / outputs, outputs]);
+  const products = [multiply(first, weights), multiply(extra, gather(convert(weights, type), [groupOfExtra]))];
   // A gather and a sum undo the permutation, since a scatter-add is not deterministic on GPUs.
-  const y = gather(concatenate([asRows(multiply(first, weights)), asRows(multiplyExtra())], 0), [slots]);
+  const y = gather(concatenate(products, 0), [slots]);
   return sums ? sum(y, [1]) : y;
 }
 
-/** The gradient of `weights`. */
-function groupedLinearGrad(
-  { x, dy, groups }: Inputs<'x' | 'dy' | 'groups'>,
-  { numGroups }: { numGroups: number },
-  context: Context,
-): Tensor {
-  const { precision, platform } = context;
-  const { first, extra, groupOfExtra, extraCount } = layOut(groups, numGroups, context);
-  const multiply = (equation: string, { assignments, isUsed }: Blocks, of = { x, dy }) => {
-    const dyRows = select(reshape(isUsed, [...isUsed.shape, 1]), rowsOf(of.dy, groups, assignments), 0);
-    const type = platform === 'cpu' ? 'f32' : operandType(precision);
-    return einsum(equation, dyRows, rowsOf(of.x, groups, assignments), precision, type);
-  };
-
-  const ofFirst = multiply('bro,bri->boi', first);
-  if (platform === 'cpu') {
-    return forLoop(extraCount, ofFirst, (block, gradient, inner) => {
-      const group = dynamicRow(inner(groupOfExtra), block);
-      const assignments = dynamicRow(inner(extra.assignments), block);
-      const isUsed = dynamicRow(inner(extra.isUsed), block);
-      const product = multiply('ro,ri->oi', { assignments, isUsed }, { x: inner(x), dy: inner(dy) });
-      return withDynamicRow(gradient, group, add(dynamicRow(gradient, group), product));
-    });
-  }
+function gradientOnGpu({ x, dy, groups }: GradientInputs, numGroups: number, { precision }: Context): Tensor {
+  const k = sizeOf(groups, 1);
+  const { first, extra, groupOfExtra } = layOutForGpu(groups, numGroups);
+  const multiply = (blocks: Blocks) =>
+    einsum('bro,bri->boi', usedRowsOf(dy, k, blocks), rowsOf(x, k, blocks.assignments), precision);
   // A matmul adds up the blocks of each group, in a fixed order.
-  const ofExtra = einsum(
-    'bg,boi->goi',
-    oneHotMask(groupOfExtra, numGroups),
-    multiply('bro,bri->boi', extra),
-    precision,
-  );
-  return add(ofFirst, ofExtra);
+  const ofExtra = einsum('bg,boi->goi', oneHotMask(groupOfExtra, numGroups), multiply(extra), precision);
+  return add(multiply(first), ofExtra);
 }
 
-export const groupedLinears: Lowerings = { GroupedLinear: groupedLinear, GroupedLinearGrad: groupedLinearGrad };
+export const groupedLinears: Lowerings = {
+  GroupedLinear: (inputs: LinearInputs, attrs: GroupedLinearAttrs, context: Context) =>
+    (context.platform === 'cpu' ? linearOnCpu : linearOnGpu)(inputs, attrs, context),
+  GroupedLinearGrad: (inputs: GradientInputs, { numGroups }: { numGroups: number }, context: Context) =>
+    (context.platform === 'cpu' ? gradientOnCpu : gradientOnGpu)(inputs, numGroups, context),
+};

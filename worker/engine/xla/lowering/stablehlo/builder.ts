@@ -20,6 +20,11 @@ export class Builder {
     this.#prefix = prefix;
   }
 
+  /** For a region that can read the values of this block, whose names it must not reuse. */
+  nested(): Builder {
+    return new Builder(`${this.#prefix}n`);
+  }
+
   parameters(types: readonly TensorType[]): Tensor[] {
     return types.map(({ shape, type }, index) => ({ builder: this, name: `${this.#prefix}p${index}`, shape, type }));
   }

@@ -1,4 +1,4 @@
-import { Builder, declaration, region, type Tensor } from './builder.ts';
+import { declaration, region, type Tensor } from './builder.ts';
 import { add, compare, reshape } from './ops.ts';
 
 /*
@@ -6,7 +6,7 @@ import { add, compare, reshape } from './ops.ts';
  */
 
 /** Makes a tensor from outside a loop usable in its body. */
-type Capture = (outer: Tensor) => Tensor;
+export type Capture = (outer: Tensor) => Tensor;
 
 /** Replaces `initial` by the result of `body` for each index from 0 to `count` − 1, which are i32 scalars. */
 export function forLoop(
@@ -16,7 +16,7 @@ export function forLoop(
 ): Tensor {
   const state = [count.builder.constant(0, 'i32'), initial];
   const block = (results: (index: Tensor, carried: Tensor, inner: Capture) => Tensor[]) => {
-    const builder = new Builder('%w');
+    const builder = count.builder.nested();
     const [index, carried] = builder.parameters(state) as [Tensor, Tensor];
     const returned = results(index, carried, (outer) => ({ ...outer, builder }));
     return `{^loop(${declaration(index)}, ${declaration(carried)}):\n${builder.finish('return', returned)}}`;
