@@ -68,7 +68,7 @@ const shardings = {
 
 /** Every GPU, method and sharding occurs in these. The other combinations are `@long`. */
 const quick = new Set([
-  'qwen3 with full training and Full for h200',
+  'qwen3_moe with full training and Full for h200',
   'gemma3_text with LoRA and None for a100',
   'mistral with QLoRA and Hybrid for a100',
   'bert with full training and Optimizer for h200',
