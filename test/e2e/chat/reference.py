@@ -73,7 +73,7 @@ def train(parameters, batches, held_out, adapter):
 
 @torch.no_grad()
 def evaluate(name, chats):
-    """An answer is what its turn adds to the prompt, up to the token that ends it."""
+    """An answer is what its turn adds to the prompt, with the line break after the token that ends it."""
     model, tokenizer = load(name)
     losses, counts = [], 0
     # Granite's system prompt has the date, which Hayate fixes.
@@ -83,8 +83,8 @@ def evaluate(name, chats):
         encode = lambda length, **options: tokenizer.apply_chat_template(chat[:length], **options)["input_ids"]
         answers = [at for at, message in enumerate(chat) if message["role"] == "assistant"]
         ids = encode(len(chat))
-        spans = [len(encode(at, add_generation_prompt=True)) for at in answers]
-        trained = [at for start in spans for at in range(start, ids.index(tokenizer.eos_token_id, start) + 1)]
+        spans = [range(len(encode(at, add_generation_prompt=True)), len(encode(at + 1))) for at in answers]
+        trained = [at for span in spans for at in span]
         output = model(torch.tensor([ids[: trained[-1]]]), output_router_logits=True)
         losses += [-output.logits[0, at - 1].log_softmax(-1)[ids[at]].item() for at in trained]
         chosen = torch.stack(output.router_logits).topk(model.config.num_experts_per_tok).indices
