@@ -244,7 +244,9 @@ const scenarios: Record<string, Scenario> = {
 
 const outages = 'succeeds, or loses its pods with its deletion, if its export ends while the operator is down';
 
-describe('a job in a busy queue', () => {
+describe('a job in a busy queue', function () {
+  // All scenarios run side by side, in one hook.
+  this.timeout(1_200_000);
   const errors = new Map<string, unknown>();
   let operator: ChildProcess;
   let kueue: ChildProcess;

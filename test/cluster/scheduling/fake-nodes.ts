@@ -66,11 +66,19 @@ export class FakeNodes {
   }
 
   async #sync(pod: Pod, node: string): Promise<void> {
-    const { namespace = '', name, uid = '', deletionTimestamp, deletionGracePeriodSeconds } = pod.metadata;
+    const {
+      namespace = '',
+      name,
+      uid = '',
+      deletionTimestamp,
+      deletionGracePeriodSeconds,
+      finalizers = [],
+    } = pod.metadata;
     const phase = pod.status?.phase;
     if (deletionTimestamp !== undefined) {
       if (phase === 'Pending' || phase === 'Running') await this.terminate(pod, 143);
-      else if (deletionGracePeriodSeconds)
+      // A pod without a grace period remains if its client was killed during the request. A kubelet deletes it too.
+      else if (deletionGracePeriodSeconds || finalizers.length === 0)
         await client.delete(podResource, namespace, name, { uid, gracePeriodSeconds: 0 });
     } else if (phase === 'Pending') {
       const fault = this.faults.get(node);
