@@ -177,7 +177,9 @@ export class Coordinator {
     const now = this.#options.clock();
     const lateMs = now - this.#lastTickMs - this.#options.heartbeatMs;
     this.#lastTickMs = now;
-    this.#apply(lateMs > this.#group.heartbeatTimeoutMs / 2 ? { kind: 'paused', ms: lateMs } : { kind: 'tick' });
+    const waiting = [...this.#gathers.values()].flatMap((byRank) => [...byRank.keys()]);
+    const wasPaused = lateMs > this.#group.heartbeatTimeoutMs / 2;
+    this.#apply(wasPaused ? { kind: 'paused', ms: lateMs } : { kind: 'tick', waiting });
     if (!isTerminal(this.#quorum)) this.#broadcast();
     this.#stragglers.check();
   }

@@ -29,7 +29,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 12;
+export const protocolVersion = 13;
 
 /**
  * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:
@@ -88,7 +88,8 @@ export type QuorumEvent =
   /** A rank requests a stop. No rank can pass `afterStep` before the broadcast reaches it. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
-  | { kind: 'tick' }
+  /** The `waiting` ranks are in an all-gather that others have not entered. */
+  | { kind: 'tick'; waiting?: readonly number[] }
   /** Rank 0 itself was paused, so missed heartbeats say nothing about its peers. */
   | { kind: 'paused'; ms: number };
 
@@ -118,7 +119,7 @@ export function transition(group: Group, quorum: Quorum, event: QuorumEvent, now
     case 'lost':
       return abort(quorum, 'peerLost', event.rank, event.message);
     case 'tick':
-      return tick(group, quorum, nowMs);
+      return tick(group, quorum, nowMs, event.waiting);
     case 'paused':
       return paused(group, quorum, event.ms, nowMs);
   }
@@ -266,7 +267,7 @@ function stopRequest(quorum: Quorum, rank: number, afterStep: number): Transitio
   return advance({ ...quorum, stop }, { $case: 'stop', value: stop });
 }
 
-function tick(group: Group, quorum: Quorum, nowMs: number): Transition {
+function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly number[] = []): Transition {
   const silent = [...quorum.joined].find(
     ([rank, { lastSeenMs }]) => rank !== 0 && nowMs - lastSeenMs > group.heartbeatTimeoutMs,
   );
@@ -281,8 +282,10 @@ function tick(group: Group, quorum: Quorum, nowMs: number): Transition {
   }
   const missing = nowMs > group.startDeadlineMs ? missingRanks(group, quorum) : undefined;
   if (missing === undefined) return unchanged(quorum);
-  const text = `${rankNames(missing.ranks)} had not ${missing.what} after ${group.startupMs / 1000} s (limits.startupSeconds)`;
-  return abort(quorum, 'peerLost', missing.ranks[0], text);
+  const awaited = missing.ranks.filter((rank) => !waiting.includes(rank));
+  const late = awaited.length > 0 ? awaited : missing.ranks;
+  const text = `${rankNames(late)} had not ${missing.what} after ${group.startupMs / 1000} s (limits.startupSeconds)`;
+  return abort(quorum, 'peerLost', late[0], text);
 }
 
 function paused(group: Group, quorum: Quorum, ms: number, nowMs: number): Transition {

@@ -30,7 +30,7 @@ function openAllGather() {
 }
 
 /** Runs all ranks while only rank 0 has a plan. `reads` has the share that each rank read of sharded weights. */
-async function load(shards: number, { isNewJob = true, survivor = -1, device = 'cpu' } = {}) {
+async function load(shards: number, { isNewJob = true, survivor = -1, withOtherWeights = -1, device = 'cpu' } = {}) {
   using open = new DisposableStack();
   const allGather = openAllGather();
   const reads = new Map<number, number | undefined>();
@@ -58,7 +58,9 @@ async function load(shards: number, { isNewJob = true, survivor = -1, device = '
     return new EarlyLoad(context, { compute: { initialize }, files, retained, joined: Promise.resolve(group), open });
   });
   loads[0]!.propose(layoutOf(0, shards));
-  await Promise.all(loads.map((each) => each.start('test/llama')));
+  await Promise.all(
+    loads.map((each, rank) => (rank === withOtherWeights ? each.take(layoutOf(rank, shards)) : each.start('test/llama'))),
+  );
   const haveLoaded = (count: number) =>
     Promise.all(loads.map(async (each, rank) => (await each.take(layoutOf(rank, count))) !== undefined));
   return {
@@ -85,5 +87,9 @@ describe('pretrained weights while rank 0 compiles', () => {
 
   it('are read by no rank if the job has a checkpoint or a survivor', async () => {
     for (const options of [{ isNewJob: false }, { survivor: 2 }]) assert.deepEqual((await load(2, options)).reads, []);
+  });
+
+  it('are not awaited if the program of one rank has other initial weights', async () => {
+    for (const withOtherWeights of [0, 2]) assert.deepEqual((await load(2, { withOtherWeights })).reads, []);
   });
 });

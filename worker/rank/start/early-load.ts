@@ -42,7 +42,7 @@ export class EarlyLoad {
     this.#parts = parts;
   }
 
-  /** All ranks must call it. Throws WorkerError or StorageError. */
+  /** The ranks that have pretrained weights call it, before {@link take}. Throws WorkerError or StorageError. */
   async start(source: string): Promise<void> {
     this.#loading = this.#load(source);
     await this.#loading;
@@ -55,9 +55,15 @@ export class EarlyLoad {
 
   /** Undefined if nothing was loaded, or if the search went on to another layout because the step did not fit. */
   async take(layout: StateLayout): Promise<LoadedState | undefined> {
-    const loaded = await this.#loading;
+    const loaded = await (this.#loading ?? this.#decline());
     this.#loading = undefined;
     return isDeepStrictEqual(loaded?.layout, layout) ? loaded : undefined;
+  }
+
+  /** Other ranks may wait for this one's answer, e.g. if `initialWeights` depends on a file that only rank 0 has. */
+  async #decline(): Promise<undefined> {
+    const { member } = await this.#parts.joined;
+    member.allGather('layout', '').catch(() => {}); // the member reports the end of the attempt
   }
 
   async #load(source: string): Promise<LoadedState | undefined> {
