@@ -66,6 +66,8 @@ export interface FewerPods {
   pods: number;
   gradientAccumulationSteps: number;
   updateSeconds: number;
+  /** Of a pod. */
+  hostBytes: number;
 }
 
 /** The fastest way to run the job on fewer pods, if that is faster than `chosen`. */
@@ -86,7 +88,12 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
     if (updateSeconds(await other.search.choose(Infinity)) > secondsToBeat) continue;
     const candidate = await other.search.choose(deviceBytes);
     if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
-      best = { pods, gradientAccumulationSteps, updateSeconds: updateSeconds(candidate) };
+      best = {
+        pods,
+        gradientAccumulationSteps,
+        updateSeconds: updateSeconds(candidate),
+        hostBytes: candidate.hostBytes,
+      };
   }
   return best;
 }

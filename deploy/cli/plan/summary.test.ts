@@ -22,7 +22,7 @@ const forecast: Forecast = {
   bitsPerSecond: 25e9,
   isBandwidthAssumed: true,
   advice: undefined,
-  fewerPods: { pods: 1, gradientAccumulationSteps: 8, updateSeconds: 8 },
+  fewerPods: { pods: 1, gradientAccumulationSteps: 8, updateSeconds: 8, hostBytes: 120 * gib },
   strategy: 'Optimizer sharding',
   budgetBytes: 71 * gib,
   podMemoryBytes: 128 * gib,
@@ -43,5 +43,10 @@ describe('summaryLines', () => {
   it('leads with host memory if a pod has too little', () => {
     const [verdict] = summaryLines(prediction, { ...forecast, podMemoryBytes: 64 * gib });
     assert.match(verdict!, /^chat needs 80Gi of host memory per pod, but has 64Gi; otherwise it fits/);
+  });
+
+  it('says if fewer workers need more host memory than a pod has', () => {
+    const lines = summaryLines(prediction, { ...forecast, podMemoryBytes: 100 * gib });
+    assert.match(lines[4]!, /1 worker would be faster.* A pod then needs 120Gi of host memory\.$/);
   });
 });

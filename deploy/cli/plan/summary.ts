@@ -4,15 +4,17 @@ import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../form
 
 /** Says whether a job fits, how long it takes and what limits it. */
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
-  const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice } = forecast;
+  const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
   const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
+  const alternative = (text: string, { hostBytes }: { hostBytes: number }) =>
+    row('', hostBytes > podMemoryBytes ? `${text} A pod then needs ${memoryRequest(hostBytes)} of host memory.` : text);
   return [
     verdict(prediction, forecast),
     row('update', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
     row('job', jobText(prediction, forecast)),
     row('limit', limitText(forecast)),
-    ...(fewerPods === undefined ? [] : [row('', fewerPodsText(prediction, forecast, fewerPods))]),
-    ...(withInt4 === undefined ? [] : [row('', int4Text(forecast, withInt4))]),
+    ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(prediction, forecast, fewerPods), fewerPods)]),
+    ...(withInt4 === undefined ? [] : [alternative(int4Text(forecast, withInt4), withInt4)]),
     // The first sentence repeats the limit.
     ...sentencesOf(advice)
       .slice(1)

@@ -59,7 +59,9 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
   });
   loads[0]!.propose(layoutOf(0, shards));
   await Promise.all(
-    loads.map((each, rank) => (rank === withOtherWeights ? each.take(layoutOf(rank, shards)) : each.start('test/llama'))),
+    loads.map((each, rank) =>
+      rank === withOtherWeights ? each.take(layoutOf(rank, shards)) : each.start('test/llama'),
+    ),
   );
   const haveLoaded = (count: number) =>
     Promise.all(loads.map(async (each, rank) => (await each.take(layoutOf(rank, count))) !== undefined));
