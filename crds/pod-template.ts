@@ -177,11 +177,8 @@ function misspelledFields(
   return Object.keys(object).flatMap((name) => {
     if (known.includes(name)) return [];
     const suggestion = nearest(name, known);
-    const hint = others.includes(name)
-      ? misplacedHint
-      : suggestion === undefined
-        ? undefined
-        : `did you mean ${suggestion}?`;
+    const misspelledHint = suggestion === undefined ? undefined : `did you mean ${suggestion}?`;
+    const hint = others.includes(name) ? misplacedHint : misspelledHint;
     return hint === undefined ? [] : [{ field: `${path}.${name}`, message: `is not a known field; ${hint}` }];
   });
 }

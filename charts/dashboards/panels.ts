@@ -89,18 +89,13 @@ export function statPanel(
   panel: Panel & { mappings?: Readonly<Record<string, ValueMapping>>; legendOnly?: boolean; last?: boolean },
 ): stat.PanelBuilder {
   const builder = fill(new stat.PanelBuilder(), panel, 4, panel.last === true ? 'range' : 'instant');
-  const isMany = panel.legendOnly !== true && Object.keys(panel.queries).some((legend) => legend.includes('{{'));
+  const hasSeveralSeries = Object.keys(panel.queries).some((legend) => legend.includes('{{'));
+  const valueMode = hasSeveralSeries ? common.BigValueTextMode.ValueAndName : common.BigValueTextMode.Value;
   builder
     .graphMode(common.BigValueGraphMode.None)
     .colorMode(common.BigValueColorMode.Value)
     .reduceOptions(new common.ReduceDataOptionsBuilder().calcs(['lastNotNull']))
-    .textMode(
-      panel.legendOnly === true
-        ? common.BigValueTextMode.Name
-        : isMany
-          ? common.BigValueTextMode.ValueAndName
-          : common.BigValueTextMode.Value,
-    );
+    .textMode(panel.legendOnly === true ? common.BigValueTextMode.Name : valueMode);
   if (panel.mappings !== undefined) {
     builder.mappings([{ type: dashboard.MappingType.ValueToText, options: { ...panel.mappings } }]);
   }

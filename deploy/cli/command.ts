@@ -311,7 +311,8 @@ export function parseCommand(
     return 2;
   }
   // Commander suggests a command for `hayate strat`, but not for `hayate help strat`.
-  const helpArgs = topic === 'help' ? ['--help'] : Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
+  const topicArgs = Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
+  const helpArgs = topic === 'help' ? ['--help'] : topicArgs;
   try {
     program.parse(['help', '--help', '-h'].includes(first) ? helpArgs : args, { from: 'user' });
   } catch (error) {

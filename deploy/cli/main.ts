@@ -107,9 +107,8 @@ function readFile(path: string): ManifestFile {
     return { path, text: readFileSync(path, 'utf8') };
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
-    const why =
-      code === 'ENOENT' ? 'does not exist' : code === 'EISDIR' ? 'is a directory; specify manifest files' : message;
-    throw new CommandError('BadInput', `${path} ${why}`, error);
+    const problems: Record<string, string> = { ENOENT: 'does not exist', EISDIR: 'is a directory; specify manifest files' };
+    throw new CommandError('BadInput', `${path} ${problems[code ?? ''] ?? message}`, error);
   }
 }
 

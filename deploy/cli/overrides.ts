@@ -30,7 +30,8 @@ export function parseOverride(text: string): Override | undefined {
 }
 
 function fieldOf({ path }: Pick<Override, 'path'>): string {
-  return path.map((key, at) => (typeof key === 'number' ? `[${key}]` : at === 0 ? key : `.${key}`)).join('');
+  const parts = path.map((key) => (typeof key === 'number' ? `[${key}]` : `.${key}`));
+  return parts.join('').replace(/^\./, '');
 }
 
 /** Whether `field` is within the override's value, or within an object that its path has added to `original`. */

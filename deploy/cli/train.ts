@@ -84,7 +84,8 @@ export async function train(
     const isSaving = stopped.some(hasTrained);
     if (isSaving) output.notice('saving a checkpoint and stopping the workers; Ctrl-C again stops them at once …');
     else if (interrupted) output.notice('stopping the workers …');
-    await cluster?.close(isSaving ? savingMs(stopped) : interrupted ? graceMs.interrupted : graceMs.finished);
+    const stoppingMs = interrupted ? graceMs.interrupted : graceMs.finished;
+    await cluster?.close(isSaving ? savingMs(stopped) : stoppingMs);
     for (const line of resumeLines(request, run.path, stopped)) output.notice(line);
     run.release();
     const shown = displayPath(run.path, terminal.cwd);

@@ -92,8 +92,8 @@ export function withConditions(
 /** Helm and Flux take a resource for healthy unless it has one of these conditions. Source: kstatus in cli-utils. */
 function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
   const validity = conditionOf(status, 'Accepted');
-  const stall =
-    phase === 'Failed' ? conditionOf(status, 'Failed') : validity?.status === 'False' ? validity : undefined;
+  const rejection = validity?.status === 'False' ? validity : undefined;
+  const stall = phase === 'Failed' ? conditionOf(status, 'Failed') : rejection;
   const isSettled = phase === 'Running' || phase === 'Suspended' || phase === 'Succeeded';
   const cause = stall ?? (isSettled ? undefined : conditionOf(status, 'Running'));
   return cause === undefined ? [] : [{ ...cause, type: stall ? 'Stalled' : 'Reconciling', status: 'True' }];

@@ -87,7 +87,8 @@ function withWeights(
     async getItem(index) {
       const { x, y } = await getItem(index);
       const rejectedStart = chosenLengths[index]!;
-      const weights = Float32Array.from(y, (id, at) => (id === ignoreIndex ? 0 : at < rejectedStart ? beta : -beta));
+      const signedBeta = (at: number) => (at < rejectedStart ? beta : -beta);
+      const weights = Float32Array.from(y, (id, at) => (id === ignoreIndex ? 0 : signedBeta(at)));
       return { x, y: { labels: y, weights } };
     },
   };

@@ -20,9 +20,9 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
  * there before, the error may be transient and is retried. Otherwise a permanent error fails the job.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
+  if (error.code === 'full') return new StorageError('noSpace', error.message, error.cause);
   const isPermanent = !hasWritten && permanentCodes.has(codeOf(error.cause));
-  const code = error.code === 'full' ? 'noSpace' : isPermanent ? 'unusable' : error.code;
-  return new StorageError(code, error.message, error.cause);
+  return new StorageError(isPermanent ? 'unusable' : error.code, error.message, error.cause);
 }
 
 /** Throws StorageError if there is not enough space for a checkpoint of `state`, so that no training is wasted. */

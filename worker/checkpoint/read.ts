@@ -154,7 +154,8 @@ export async function runShardTask(
   peers: Peers,
 ): Promise<string> {
   const { tensors, frozen = [] } = state;
-  const targets = sharded(task.part === 'frozen' ? frozen : task.part === 'weights' ? withoutSlots(tensors) : tensors);
+  const trained = task.part === 'weights' ? withoutSlots(tensors) : tensors;
+  const targets = sharded(task.part === 'frozen' ? frozen : trained);
   if (task.kind === 'digest') return await digestShards(targets);
   if (targets.length === 0) return '';
   const problem = await withFile(task.file, files, async (file) => {

@@ -43,7 +43,8 @@ export function stateLayout(
   const replicated = new Set(withoutSlots(allTensors(initializers)).filter(({ name }) => !weights.has(name)));
   const frozen = new Set(initializers.frozen);
   return mapTensors(initializers, (tensor) => {
-    const count = replicated.has(tensor) ? 1 : frozen.has(tensor) ? frozenShards : shards;
+    if (replicated.has(tensor)) return specOf(tensor);
+    const count = frozen.has(tensor) ? frozenShards : shards;
     return specOf(count === 1 ? tensor : { ...tensor, shard: { index: rank % count, count } });
   });
 }

@@ -12,7 +12,8 @@ export class SampleError extends ProgramError {
   /** Location in the file or the dataset, such as `line 12` or `byte 4096`. */
   readonly position: string;
   constructor(file: string, position: string, cause: unknown) {
-    const reason = cause instanceof Error ? cause.message : typeof cause === 'string' ? cause : textOf(cause);
+    const message = cause instanceof Error ? cause.message : cause;
+    const reason = typeof message === 'string' ? message : textOf(message);
     super('badBatch', `cannot read ${file} (${position}): ${reason.trim().split('\n', 1)[0]}`, { cause });
     this.file = file;
     this.position = position;

@@ -13,7 +13,8 @@ import { StorageError } from '../storage/storage-error.ts';
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {
   const [, name, step] = /(?:^|\/)(best|step-(\d+))\.safetensors$/.exec(file) ?? [];
-  return name === undefined ? undefined : step === undefined ? 'best' : Number(step);
+  if (name === undefined) return undefined;
+  return step === undefined ? 'best' : Number(step);
 }
 
 /**

@@ -47,12 +47,9 @@ export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: numbe
   const { collective, reason, ...size } = timeline.buckets[id]!;
   const { readyMs, startMs, endMs, neededMs, waitedMs, latest } = step.buckets[id]!;
   const before = buckets[id]!.queuedBehind;
-  const behind =
-    startMs - readyMs < minWaitMs
-      ? 'immediately'
-      : before.length > 0
-        ? `${ms(startMs - readyMs)} later, behind ${before.length === 1 ? 'bucket' : 'buckets'} ${before.join(', ')}`
-        : `${ms(startMs - readyMs)} later, when the other ranks were ready too`;
+  const queue = `behind ${before.length === 1 ? 'bucket' : 'buckets'} ${before.join(', ')}`;
+  const cause = before.length > 0 ? queue : 'when the other ranks were ready too';
+  const behind = startMs - readyMs < minWaitMs ? 'immediately' : `${ms(startMs - readyMs)} later, ${cause}`;
   if (isSharded(timeline)) {
     return [
       `  bucket ${id} is the ${buckets[id]!.layers}, ${formatBytes(bucketBytes(size))}`,

@@ -33,12 +33,8 @@ export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, s
   const tailLines = integerParameter(query, 'tailLines');
   const sinceSeconds = integerParameter(query, 'sinceSeconds', 1);
   const sinceTime = query.get('sinceTime');
-  const sinceMs =
-    sinceTime !== null
-      ? Date.parse(sinceTime)
-      : sinceSeconds === undefined
-        ? undefined
-        : now.getTime() - sinceSeconds * 1000;
+  const relativeMs = sinceSeconds === undefined ? undefined : now.getTime() - sinceSeconds * 1000;
+  const sinceMs = sinceTime === null ? relativeMs : Date.parse(sinceTime);
   if (sinceMs !== undefined && Number.isNaN(sinceMs)) throw badRequest(`sinceTime is not a time: ${sinceTime}`);
   const limitBytes = integerParameter(query, 'limitBytes', 1);
   return {

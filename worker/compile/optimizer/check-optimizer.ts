@@ -27,7 +27,10 @@ const weightDecay = options({
 });
 
 const shared = {
-  learningRate: select((rate) => (typeof rate === 'function' ? z.function() : isObject(rate) ? schedule : nonNegative)),
+  learningRate: select((rate) => {
+    if (typeof rate === 'function') return z.function();
+    return isObject(rate) ? schedule : nonNegative;
+  }),
   clip: select((clip) =>
     isObject(clip) && Object.keys(clip).length === 1 && !Object.values(clip).includes(undefined)
       ? options({ value: positive, norm: positive, globalNorm: positive })

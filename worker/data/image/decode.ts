@@ -37,7 +37,8 @@ export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
   const image = libvips()(bytes, options);
   const { height, width, channels, depth } = await image.metadata();
   // An interlaced file is decoded as a whole, with all its channels and bits.
-  const bytesPerPixel = channels * (depth.endsWith('char') ? 1 : depth.endsWith('short') ? 2 : 8);
+  const smallDepthBytes: Record<string, number> = { char: 1, uchar: 1, short: 2, ushort: 2 };
+  const bytesPerPixel = channels * (smallDepthBytes[depth] ?? 8);
   if (Math.max(height, width) > maxSide || height * width * bytesPerPixel > 4 * maxPixels)
     throw new RangeError(
       `its size of ${height} × ${width} with ${bytesPerPixel} bytes per pixel exceeds the pixel limit`,

@@ -144,8 +144,11 @@ export function planPairs(
       });
     });
     const used = fitting.map((answer) => sum(answer.map(({ length }) => length)));
-    counts[used.includes(0) ? 'dropped' : sum(used) < sum(whole) ? 'cut' : 'kept']++;
-    if (used.includes(0)) continue;
+    if (used.includes(0)) {
+      counts.dropped++;
+      continue;
+    }
+    counts[sum(used) < sum(whole) ? 'cut' : 'kept']++;
     counts.positions += sum(used);
     counts.maxDocuments = Math.max(counts.maxDocuments, fitting.flat().length);
     for (const { start, length } of fitting.flat()) [starts[pieces], lengths[pieces++]] = [start, length];

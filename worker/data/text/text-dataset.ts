@@ -82,7 +82,8 @@ export async function textDataset<Options extends TextDatasetOptions>(
   if (packing === true && !isText)
     throw new ProgramError('badBatch', "prompts and chats cannot be concatenated; set packing to 'best-fit' or false");
   const padId = padToken === undefined ? 0 : tokenizer.tokenToId(padToken);
-  const samplesOf = packing === 'best-fit' ? packedSamples : packing ? concatenatedSamples : paddedSamples;
+  const joinedSamples = packing === 'best-fit' ? packedSamples : concatenatedSamples;
+  const samplesOf = packing ? joinedSamples : paddedSamples;
   return samplesOf(corpus, { name, tokenizer, sequenceLength, padId, maxDocuments }) as never;
 }
 

@@ -71,7 +71,9 @@ export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeC
 /** XLA's GpuTargetConfigProto, with the limits of each compute capability from the CUDA C++ Programming Guide. */
 function targetConfig(gpu: GpuModel): string {
   const [major, minor] = gpu.computeCapability.toFixed(1).split('.');
-  const sharedKib = gpu.computeCapability === 8 ? 164 : major === '9' || major === '10' ? 228 : 100;
+  const isHopperOrB200 = major === '9' || major === '10';
+  const otherSharedKib = gpu.computeCapability === 8 ? 164 : 100;
+  const sharedKib = isHopperOrB200 ? 228 : otherSharedKib;
   const fp32CoresPerSm = gpu.computeCapability === 8 ? 64 : 128;
   const device = {
     cuda_compute_capability: `{ major: ${major} minor: ${minor} }`,

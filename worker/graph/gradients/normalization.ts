@@ -56,7 +56,8 @@ function frozenLayers(layers: Layer[], isFrozen = false): Layer[] {
   return layers.flatMap((layer) => {
     const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers ?? [];
     const isOwnFrozen = isFrozen || !layer.trainable;
-    return inner.length > 0 ? frozenLayers(inner, isOwnFrozen) : isOwnFrozen ? [layer] : [];
+    if (inner.length > 0) return frozenLayers(inner, isOwnFrozen);
+    return isOwnFrozen ? [layer] : [];
   });
 }
 

@@ -54,8 +54,9 @@ function paddedLoss(loss: LossFunction, given: LossArguments, padding: Padding |
 export function jointArguments(targets: Objective['targets'], fed: readonly Tensor[], predictions: readonly Tensor[]) {
   const named = targets.flatMap(({ part, name }, at) => (part === 'y' ? [[name, fed[at]] as const] : []));
   const isSingle = named.length === 1 && named[0]?.[0] === 'y';
+  const y = isSingle ? fed[0] : Object.fromEntries(named);
   return {
-    y: named.length === 0 ? undefined : isSingle ? fed[0] : Object.fromEntries(named),
+    y: named.length === 0 ? undefined : y,
     prediction: predictions.length === 1 ? predictions[0] : predictions,
   };
 }

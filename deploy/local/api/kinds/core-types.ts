@@ -72,7 +72,8 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
   const wanted = Object.hasOwn(expectedTypes, name) ? expectedTypes[name] : undefined;
   const wrong = wanted === undefined ? undefined : mismatch(value, wanted);
   if (wrong === undefined) return undefined;
-  const type = wanted === 'integer' ? 'int32' : wanted === 'strings' ? 'string' : wanted;
+  const goTypes: Record<string, string> = { integer: 'int32', strings: 'string' };
+  const type = goTypes[wanted] ?? wanted;
   return `json: cannot unmarshal ${wrong} into Go struct field ${kind}.${field} of type ${type}`;
 }
 

@@ -99,7 +99,8 @@ function put(root: JsonObject, path: Json | undefined, value: Json | undefined):
   if (value === undefined) throw badRequest('this operation of a JSON patch needs a value');
   const { holder, name } = find(root, path, true);
   const end = Array.isArray(holder) ? holder.length : -1;
-  const index = name === '-' ? end : listIndex.test(name) ? Number(name) : Number.POSITIVE_INFINITY;
+  const namedIndex = listIndex.test(name) ? Number(name) : Number.POSITIVE_INFINITY;
+  const index = name === '-' ? end : namedIndex;
   if (isObject(holder)) setField(holder, name, value);
   else if (Array.isArray(holder) && index <= end) holder.splice(index, 0, value);
   else throw unfit(`the path ${JSON.stringify(path)} does not exist`);

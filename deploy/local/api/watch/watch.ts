@@ -54,10 +54,11 @@ export function planWatch(target: ResourceTarget, query: URLSearchParams): Watch
   const seconds = integerParameter(query, 'timeoutSeconds') ?? 0;
   const selected = selection(query, target.type);
   const { namespace, name } = target;
+  const firstVersion = version === 0 ? 'now' : version;
   return {
     bookmarks,
     timeoutMs: seconds === 0 ? undefined : Math.min(seconds * 1000, 2 ** 31 - 1),
-    since: wantsInitial ? undefined : version === 0 ? 'now' : version,
+    since: wantsInitial ? undefined : firstVersion,
     marksInitialEvents: initial !== null && wantsInitial && bookmarks,
     inView: (object) =>
       (namespace === undefined || object.metadata.namespace === namespace) &&

@@ -34,18 +34,12 @@ export function sourceKey({ kind, name }: Pick<ConfigurationSource, 'kind' | 'na
 
 /** Lists the ConfigMaps and Secrets referenced by `env` and `envFrom`. May contain duplicates. */
 export function sourcesOf({ env, envFrom }: Partial<Container>): ConfigurationSource[] {
-  return [...(envFrom ?? []), ...(env ?? []).map(({ valueFrom }) => valueFrom ?? {})].flatMap((from) => {
-    const map =
-      'configMapRef' in from ? from.configMapRef : 'configMapKeyRef' in from ? from.configMapKeyRef : undefined;
-    const secret = 'secretRef' in from ? from.secretRef : 'secretKeyRef' in from ? from.secretKeyRef : undefined;
-    return [
-      ...(map === undefined
-        ? []
-        : [{ kind: 'ConfigMap' as const, name: map.name ?? '', optional: map.optional === true }]),
-      ...(secret === undefined
-        ? []
-        : [{ kind: 'Secret' as const, name: secret.name ?? '', optional: secret.optional === true }]),
-    ];
+  const wholeSources = (envFrom ?? []).map(({ configMapRef, secretRef }) => [configMapRef, secretRef] as const);
+  const keySources = (env ?? []).map(({ valueFrom }) => [valueFrom?.configMapKeyRef, valueFrom?.secretKeyRef] as const);
+  return [...wholeSources, ...keySources].flatMap(([configMap, secret]) => {
+    const sourceOf = (kind: ConfigurationSource['kind'], reference: typeof configMap) =>
+      reference === undefined ? [] : [{ kind, name: reference.name ?? '', optional: reference.optional === true }];
+    return [...sourceOf('ConfigMap', configMap), ...sourceOf('Secret', secret)];
   });
 }
 

@@ -92,11 +92,12 @@ function customCall(
   outputs: readonly TensorType[],
   dots: object,
 ): Tensor[] {
+  const unpackedMask = causal ? 'CAUSAL' : 'NO_MASK';
   const config = {
     algorithm: { math_type: 'TENSOR_OP_MATH', is_cudnn_frontend: true, workspace_size: 0 },
     fmha_scale: scale,
     is_flash_attention: true,
-    mask_type: documents ? 'PADDING_CAUSAL' : causal ? 'CAUSAL' : 'NO_MASK',
+    mask_type: documents ? 'PADDING_CAUSAL' : unpackedMask,
     ...(window !== undefined && { sliding_window_length: window }),
     max_seg_per_batch: documents?.perSample ?? 1,
     intermediate_tensor_shape: {

@@ -136,6 +136,7 @@ function literal(value: number, type: ElementType): string {
   const rounded = Math.fround(value);
   if (Number.isFinite(rounded)) return rounded.toExponential(8);
   // MLIR spells non-finite numbers as bit patterns.
-  const upperHalf = Number.isNaN(rounded) ? '0x7FC0' : rounded > 0 ? '0x7F80' : '0xFF80';
+  const infinity = rounded > 0 ? '0x7F80' : '0xFF80';
+  const upperHalf = Number.isNaN(rounded) ? '0x7FC0' : infinity;
   return type === 'bf16' ? upperHalf : `${upperHalf}0000`;
 }
