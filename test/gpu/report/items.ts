@@ -40,15 +40,16 @@ const int4 =
 const halves = '--models gpt2,vit,resnet50 --memory-budgets 2618Mi,2670Mi,1477Mi';
 
 const named: readonly Item[] = [
+  // Tests of what has never run on a GPU, or has failed. The short ones that others build on come first.
+  tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
+  tests('quantization', /^block quantization/, 120),
+  tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
+  tests('experts', /mixture of experts/, 420),
+  tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
   tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 }),
+  tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),
+  // Benchmarks of what has never run.
   bench('chat-8b', 'chat', 39, 'chat --size tiny', { ...peft, gpus: 'all', timeoutSeconds: 600 }),
-  bench(
-    'ddp-qwen3',
-    `nodes --model qwen3 ${twoLevels}`,
-    130,
-    `nodes --model qwen3 --parameters ${tinyQwen} ${twoLevels}`,
-    { ...peft, timeoutSeconds: 600 },
-  ),
   bench(
     'ddp-qwen3-int4',
     `nodes --model qwen3 --cases 2x2:4,2x2:8 ${int4}`,
@@ -56,6 +57,29 @@ const named: readonly Item[] = [
     `nodes --model qwen3 --parameters ${tinyQwen} --cases 2x1:8 ${int4}`,
     { ...peft, timeoutSeconds: 600 },
   ),
+  bench(
+    'qwen3-moe-lora',
+    'fine-tuning --cases qwen3-moe-lora',
+    70,
+    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
+    peft,
+  ),
+  bench(
+    'ddp-qwen3',
+    `nodes --model qwen3 ${twoLevels}`,
+    130,
+    `nodes --model qwen3 --parameters ${tinyQwen} ${twoLevels}`,
+    { ...peft, timeoutSeconds: 600 },
+  ),
+  // Tests that have passed on an earlier version.
+  tests('attention', /^cuDNN attention/, 240),
+  tests('sharding', /equal those of an unsharded run/, 360, { minMemoryGiB: 20 }),
+  tests('restarts', /share a GPU @gpu are (bitwise identical|reproducible)/, 600, { minMemoryGiB: 20 }),
+  tests('sharded-llama', /exports a random Llama/, 420, { ...peft, minMemoryGiB: 100 }),
+  tests('lora', /^the chat example.* with q?lora on/, 480),
+  tests('faults', /^after a fault, ranks that share a GPU/, 420),
+  tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
+  // Further benchmarks.
   bench(
     'ddp-gpt2',
     'nodes --model gpt2 --batch 16 --cases 4x1:1,2x2:1 --ddp-buckets-mib 25',
@@ -75,30 +99,10 @@ const named: readonly Item[] = [
     imports: [],
   }),
   bench('llama-1b', 'fine-tuning --cases llama-1b', 70, 'fine-tuning --cases tiny --attentions sdpa --steps 2', peft),
-  tests('experts', /mixture of experts/, 420),
-  bench(
-    'qwen3-moe-lora',
-    'fine-tuning --cases qwen3-moe-lora',
-    70,
-    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
-    peft,
-  ),
   ...['llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert'].map((name) =>
     bench(name, `fine-tuning --cases ${name}`, name === 'bert' ? 20 : 70, '', peft),
   ),
   bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --memory-budget 12Gi', 16, '', { imports: [] }),
-  tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),
-  tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
-  tests('quantization', /^block quantization/, 120),
-  tests('attention', /^cuDNN attention/, 240),
-  tests('restarts', /share a GPU @gpu are (bitwise identical|reproducible)/, 600, { minMemoryGiB: 20 }),
-  tests('sharding', /equal those of an unsharded run/, 360, { minMemoryGiB: 20 }),
-  tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
-  tests('sharded-llama', /exports a random Llama/, 420, { ...peft, minMemoryGiB: 100 }),
-  tests('lora', /^the chat example.* with q?lora on/, 480),
-  tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
-  tests('faults', /^after a fault, ranks that share a GPU/, 420),
-  tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
 ];
 
 const claimed = named.flatMap(({ work }) => ('titles' in work ? [`(?!.*(${work.titles.source}))`] : []));
