@@ -107,7 +107,10 @@ function readFile(path: string): ManifestFile {
     return { path, text: readFileSync(path, 'utf8') };
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException;
-    const problems: Record<string, string> = { ENOENT: 'does not exist', EISDIR: 'is a directory; specify manifest files' };
+    const problems: Record<string, string> = {
+      ENOENT: 'does not exist',
+      EISDIR: 'is a directory; specify manifest files',
+    };
     throw new CommandError('BadInput', `${path} ${problems[code ?? ''] ?? message}`, error);
   }
 }

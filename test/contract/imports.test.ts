@@ -134,7 +134,8 @@ describe('import rules', () => {
   it('lets only transport/grpc.ts, mutual-tls.ts and the services of the control port import gRPC', () => {
     assert.deepEqual(
       offenders(
-        (s) => !/^worker\/(communication\/(transport\/grpc|auth\/mutual-tls)\.ts$|(membership|transfer)\/)/.test(s.file),
+        (s) =>
+          !/^worker\/(communication\/(transport\/grpc|auth\/mutual-tls)\.ts$|(membership|transfer)\/)/.test(s.file),
         (t) => t === '@grpc/grpc-js',
       ),
       [],

@@ -103,8 +103,10 @@ const greys = Float32Array.from({ length: 256 }, (_, grey) => grey / 255);
 
 /** Copies one shifted digit into a zeroed target. */
 function copyShifted(target: Float32Array, to: number, pixels: Uint8Array, from: number, [down, right]: Shift): void {
-  const [top, bottom] = [Math.max(0, down), side + Math.min(0, down)];
-  const [left, end] = [Math.max(0, right), side + Math.min(0, right)];
+  const top = Math.max(0, down);
+  const bottom = side + Math.min(0, down);
+  const left = Math.max(0, right);
+  const end = side + Math.min(0, right);
   for (let row = top; row < bottom; row++) {
     const offset = to + row * side;
     const source = from + (row - down) * side - right;

@@ -107,7 +107,8 @@ export function mixture(
     dataScope().summaries.set(name, { message, warning: undefined, sample: undefined });
   }
   const getItem: IndexedDataset['getItem'] = (index, random) => {
-    let [at, offset] = [0, index];
+    let at = 0;
+    let offset = index;
     while (offset >= counts[at]!) offset -= counts[at++]!;
     const { dataset } = parts[at]!;
     return dataset.getItem(Math.floor((offset * dataset.numSamples) / counts[at]!), random);

@@ -71,7 +71,9 @@ function fillImage(target: Float32Array, imageSize: number, classes: number, see
   const random = generator(seed, image);
   const label = Math.floor(random() * classes);
   const style = generator(label);
-  const [across, down, shift] = [1 + 7 * style(), 1 + 7 * style(), 2 * Math.PI * style()];
+  const across = 1 + 7 * style();
+  const down = 1 + 7 * style();
+  const shift = 2 * Math.PI * style();
   const radiansPerPixel = (2 * Math.PI) / imageSize;
   for (let at = 0; at < target.length; at++) {
     const pixel = Math.floor(at / 3);

@@ -40,7 +40,8 @@ interface TextTask<P> {
 }
 
 /** Limits of the default length. Plain text loses nothing by being split. */
-const [maxTextLength, maxRowLength] = [1024, 4096];
+const maxTextLength = 1024;
+const maxRowLength = 4096;
 
 /** What a model takes from its data. */
 interface DataDescription {
@@ -65,7 +66,8 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
         return { ...opened, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
       });
-    const [data, validationData] = [await openAll(parameters.data), await openAll(parameters.validationData ?? [])];
+    const data = await openAll(parameters.data);
+    const validationData = await openAll(parameters.validationData ?? []);
     const sources = [...data, ...validationData];
     const rowsBefore = (end: number) => sources.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
     const { splitAt, isTrained, isRegrouped } = splitRows(

@@ -66,7 +66,8 @@ export async function copyBest(
   const { storage } = options;
   const index = await openFile(file, storage);
   if (!index.ok) return;
-  const [layout, directory] = [await readLayout(index), attemptDirectory(options)];
+  const layout = await readLayout(index);
+  const directory = attemptDirectory(options);
   const shards = new Map<string, ReadableFile>();
   for (const { name } of layout.ok && path.dirname(file) !== directory ? (layout.value.shards ?? []) : []) {
     const shard = await openFile(joinLocation(file, '..', name), storage);

@@ -107,7 +107,8 @@ function mergeSpans(first: Span, second: Span): Span {
   const steps = first.steps + second.steps;
   const merged = { ...first, ...second, steps };
   for (const name of spanValues) {
-    const [a, b] = [first[name], second[name]];
+    const a = first[name];
+    const b = second[name];
     if (a !== undefined && b !== undefined) merged[name] = (a * first.steps + b * second.steps) / steps;
   }
   return merged;

@@ -307,7 +307,8 @@ function continueDecay(
   now: JobIdentity,
   { updates = 0, decayShift = 0 }: Counters,
 ): { shift: number; changes: string[] } {
-  const [was, is] = [before.schedule, now.schedule];
+  const was = before.schedule;
+  const is = now.schedule;
   const isSameRate = before.aspects['learningRate'] === now.aspects['learningRate'];
   if (was.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
   if (was.totalUpdates === is.totalUpdates) return { shift: decayShift, changes: [] };

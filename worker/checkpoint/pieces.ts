@@ -46,7 +46,8 @@ function within(piece: Piece, range: ElementRange): Piece {
     const distance = Math.max(0, element - first);
     return Math.max(offset, Math.floor(distance / stride) * width + Math.min(width, distance % stride));
   };
-  const [start, end] = [valuesBefore(range.first), valuesBefore(range.end)];
+  const start = valuesBefore(range.first);
+  const end = valuesBefore(range.end);
   return { ...piece, offset: start, data: data.subarray(4 * (start - offset), 4 * (end - offset)) };
 }
 
@@ -107,7 +108,8 @@ export async function distribute(
 ): Promise<void> {
   await place(within(piece, rangeOf(target)), target);
   if (target.shard === undefined) return;
-  const [{ rank, worldSize, send }, { count }] = [peers!, target.shard];
+  const { rank, worldSize, send } = peers!;
+  const { count } = target.shard;
   const heldBy = (holder: number) => rangeOf({ ...target, shard: { index: holder % count, count } });
   const sending = planRoutes({ index: rank, count: worldSize }).map(async ({ via, first, end, depth }) => {
     const isOneCopy = Math.floor(first / count) === Math.floor((end - 1) / count);

@@ -65,7 +65,8 @@ export function entryDigests(
   whole: readonly string[],
   shards: readonly string[],
 ): string[] {
-  const [remaining, common] = [whole.values(), shardedDigest(shards)];
+  const remaining = whole.values();
+  const common = shardedDigest(shards);
   return tensors.map(({ shard }) => (shard ? common : (remaining.next().value ?? '')));
 }
 

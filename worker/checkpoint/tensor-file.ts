@@ -53,7 +53,8 @@ export function openTensors(
       const label = `tensor ${name}`;
       if (offset !== undefined) return split({ ...rangeOf({ shape }), file, offset, sha256, label }, range);
       const blocksOf = async (index: number) => {
-        const [shard, held] = [shards[index]!, rangeOf({ shape, shard: { index, count: shards.length } })];
+        const shard = shards[index]!;
+        const held = rangeOf({ shape, shard: { index, count: shards.length } });
         opened[index] ??= openShard(joinLocation(file.path, '..', shard.name), shard, storage);
         const part = (await opened[index]).get(name);
         if (part?.offset === undefined || elementsOf(part.shape) !== held.end - held.first)
@@ -127,7 +128,8 @@ export async function loadTensors(
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
-      const [range, shard] = [rangeOf(target), target.shard ?? wholeTensor];
+      const range = rangeOf(target);
+      const shard = target.shard ?? wholeTensor;
       const source = byName.get(target.name);
       if (source?.shape.join() !== target.shape.join()) return `model mismatch in ${target.name}`;
       for (const block of await source.blocks(range)) {

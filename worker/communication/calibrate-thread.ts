@@ -22,7 +22,8 @@ const nothing = new Uint8Array();
 const aheadBytes = 64 << 10;
 
 function probeOf({ next, previous }: { next: number; previous: number }): Probe {
-  const [to, from] = [streams[next]!, streams[previous]!];
+  const to = streams[next]!;
+  const from = streams[previous]!;
   const others = allRanks(ranks.worldSize);
   return {
     next(count, bytes) {

@@ -79,7 +79,8 @@ export class ChunkTransport {
    */
   receiveTurn(plan: number, waiting: number): { bucket: number; slices: number } {
     this.#transfer('read', 0, waiting, 1, 0, 0);
-    const [bucket, slices] = [this.#headers[1]![3]!, this.#headers[1]![4]!];
+    const bucket = this.#headers[1]![3]!;
+    const slices = this.#headers[1]![4]!;
     this.#verifyHeader(0, { plan, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
     return { bucket, slices };
   }

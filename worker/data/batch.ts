@@ -111,7 +111,8 @@ function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<st
 function problemOfImage({ part, name, shape, preprocessing: expected }: FeedSpec, data: unknown): string | undefined {
   if (!isPixels(data)) return expected && `${name} must be a decoded image, as in the first training batch`;
   const { preprocessing: actual } = data;
-  const [found, needed] = [actual.shape.join(', '), shape.slice(1).join(', ')];
+  const found = actual.shape.join(', ');
+  const needed = shape.slice(1).join(', ');
   if (part === 'x' && shape.length === 4 && found !== needed)
     return `${name} is an image of shape [${found}], but the model needs [${needed}]; add transforms such as resize`;
   const describe = ({ mean, std }: Preprocessing) => `mean [${mean.join(', ')}] and std [${std.join(', ')}]`;

@@ -25,7 +25,8 @@ export function checkMetadata(metadata: unknown = {}): void {
 
 /** Throws {@link ProgramError} if a label or a feature has another meaning in validation than in training. */
 export function checkSameEncoding(training: DatasetInfo, { classes = [], metadata }: DatasetInfo): void {
-  const [expected, actual] = [training.metadata?.['csv'], metadata?.['csv']];
+  const expected = training.metadata?.['csv'];
+  const actual = metadata?.['csv'];
   if (expected !== undefined && actual !== undefined && !isDeepStrictEqual(expected, actual)) {
     const advice = 'write csvDataset(file, training.metadata.csv), or split one dataset with randomSplit';
     throw new ProgramError('badBatch', `validation.data has other scaling or categories than data; ${advice}`);

@@ -34,7 +34,9 @@ export function chooseAttention(
   { computeCapability, precision, deterministic, cudnnRefusal }: AttentionTarget,
 ): AttentionChoice {
   const plain = (reason: string) => ({ kernel: 'plain', reason }) as const;
-  const [queries, keys, headSize] = [q.shape[1]!, k.shape[1]!, q.shape[3]!];
+  const queries = q.shape[1]!;
+  const keys = k.shape[1]!;
+  const headSize = q.shape[3]!;
   const isHopper = Math.floor(computeCapability) === 9;
   // Frontend: Ampere or newer, and 16-bit inputs.
   if (computeCapability < 8)

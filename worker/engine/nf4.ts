@@ -34,7 +34,8 @@ export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + n
  * these elements are quantized alone, and at `to` in the whole matrix. `first` must be the start of a block.
  */
 export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
-  const [block, count] = [first / nf4BlockSize, nf4Blocks([end - first])];
+  const block = first / nf4BlockSize;
+  const count = nf4Blocks([end - first]);
   return [
     { from: 0, to: block, length: count },
     { from: count, to: nf4Blocks([elements]) + block * nf4WordsPerBlock, length: count * nf4WordsPerBlock },

@@ -15,7 +15,10 @@ export function generator(...seeds: readonly number[]): () => number {
     hash ^= Math.floor(seed / 2 ** 32) >>> 0;
     next();
   }
-  let [a, b, c, counter] = [next(), next(), next(), 1];
+  let a = next();
+  let b = next();
+  let c = next();
+  let counter = 1;
   const sample = () => {
     const sum = (a + b + counter) | 0;
     counter = (counter + 1) | 0;

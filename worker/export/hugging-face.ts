@@ -52,7 +52,8 @@ export function holdsBaseModel(folder: string, { layers: { pretrained } }: Train
   const base = isPartial ? pretrained?.source?.name : undefined;
   if (base === undefined || !isAbsolute(base)) return false;
   try {
-    const [a, b] = [statSync(base, { bigint: true }), statSync(folder, { bigint: true })];
+    const a = statSync(base, { bigint: true });
+    const b = statSync(folder, { bigint: true });
     return a.dev === b.dev && a.ino === b.ino;
   } catch {
     return false;

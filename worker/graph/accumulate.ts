@@ -15,7 +15,8 @@ export function withGradientAccumulation(graph: Graph): Graph {
   };
   const variables = graph.variables.map((variable): Variable => {
     if (variable.kind !== 'trained') return variable;
-    const [before, sum] = [like(variable.value), like(variable.value)];
+    const before = like(variable.value);
+    const sum = like(variable.value);
     const { index: _, constraint: __, ...common } = variable;
     const inputs = { a: before, b: variable.localGradient };
     const attribution = { layer: variable.layer, role: 'weightGradient' } as const;

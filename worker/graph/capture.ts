@@ -391,7 +391,8 @@ function withEmbeddingSizes(graph: Graph): Graph {
   const limit = (value: ValueId, size: number) => sizes.set(value, Math.min(size, sizes.get(value) ?? size));
   for (const node of graph.nodes.toReversed()) {
     const { kernel, inputs, attrs, outputs } = node;
-    const [x, size] = [inputs['x'] as ValueId, sizes.get(outputs[0] as ValueId)];
+    const x = inputs['x'] as ValueId;
+    const size = sizes.get(outputs[0] as ValueId);
     if (kernel === 'GatherV2')
       limit(inputs['indices'] as ValueId, (graph.values[x] as Value).shape.at(attrs['axis'] as number) as number);
     else if (size !== undefined && preservesIndices(node)) limit(x, size);

@@ -47,7 +47,8 @@ function fit(sample: Float32Array, reference: Tensor): { factor: number; offset:
 }
 
 function extremes(values: Float32Array): [number, number] {
-  let [low, high] = [0, 0];
+  let low = 0;
+  let high = 0;
   values.forEach((value, i) => {
     if (value < (values[low] as number)) low = i;
     if (value > (values[high] as number)) high = i;

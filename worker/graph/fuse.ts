@@ -51,7 +51,8 @@ const fusedKernel: Readonly<Record<string, string>> = { Conv2D: 'FusedConv2D', B
 /** Conv2D or BatchMatMul, followed by Add of a bias. */
 const bias: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Add') return undefined;
-  const [a, b] = [node.inputs['a'] as ValueId, node.inputs['b'] as ValueId];
+  const a = node.inputs['a'] as ValueId;
+  const b = node.inputs['b'] as ValueId;
   const replaced = soleProducer(a);
   const kernel = fusedKernel[replaced?.kernel ?? ''];
   if (replaced === undefined || kernel === undefined || !isBias(graph, a, b)) return undefined;

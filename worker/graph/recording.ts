@@ -161,7 +161,8 @@ export class Recording implements Recorder {
     const layer = this.layerOfOwner.get(origin.owner) ?? this.layerOfOwner.size + 1;
     this.layerOfOwner.set(origin.owner, layer);
     if (origin.isQuantized) {
-      const [value, read] = [this.addValue(nf4Shape(shape), dtype, layer), this.addValue(shape, dtype, layer)];
+      const value = this.addValue(nf4Shape(shape), dtype, layer);
+      const read = this.addValue(shape, dtype, layer);
       this.addNode('DequantizeNf4', { x: value }, { shape: [...shape] }, [read]);
       const initial = quantizedWeight(values as Float32Array, shape);
       this.weights.push({ ...origin, value, read, shape: nf4Shape(shape), layer, initial });

@@ -76,7 +76,8 @@ export class HubCache {
   }
 
   async #create(name: string, write: (path: string) => Promise<void>): Promise<string> {
-    const [target, blobs] = [this.#writable(name), this.#writable('blobs')];
+    const target = this.#writable(name);
+    const blobs = this.#writable('blobs');
     for (const folder of [blobs, dirname(target)]) await mkdir(folder, { recursive: true });
     removeOlder(blobs, /^hayate-.*\.incomplete$/, staleTemporaryMs, Date.now());
     await createByRename(target, join(blobs, `hayate-${randomUUID()}.incomplete`), Date.now, write).catch((cause) => {

@@ -121,7 +121,10 @@ export class HubClient {
   #open(path: string, warn: (message: string) => void): HttpFile {
     if (this.#isOffline) {
       const advice = 'unset it, or copy the files to a volume or to S3';
-      throw new DataUnavailableError(`cannot read the ${this.#kind} ${this.#name}: HF_HUB_OFFLINE is set; ${advice}`, {});
+      throw new DataUnavailableError(
+        `cannot read the ${this.#kind} ${this.#name}: HF_HUB_OFFLINE is set; ${advice}`,
+        {},
+      );
     }
     return new HttpFile(new URL(`${this.#url}/${path}`), { headers: this.#headers, warn });
   }

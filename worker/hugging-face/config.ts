@@ -64,7 +64,8 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
   const schemas = new Map<string, z.ZodType>(Object.entries(architecture.config.shape));
   const isSet = ([key, value]: [string, unknown]) => value !== null || schemas.get(key)?.safeParse(null).success;
   const given = Object.fromEntries(Object.entries(text).filter(isSet));
-  const [shared, own] = [common.safeParse(given), architecture.config.safeParse(given)];
+  const shared = common.safeParse(given);
+  const own = architecture.config.safeParse(given);
   const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
   const problems = [
     ...[shared, own].flatMap(({ error }) => unsupportedValues('config.json', given, error)),

@@ -9,7 +9,8 @@ const maxDepth = 256;
  * @throws RangeError if the text has more than `maxValues` values or is nested too deeply, and else SyntaxError
  */
 export function parseBoundedJson(text: string, maxValues = defaultMaxValues): unknown {
-  let [values, depth] = [0, 0];
+  let values = 0;
+  let depth = 0;
   for (let at = 0; at < text.length; at++) {
     const character = text[at];
     if (character === '"') at = endOfString(text, at);

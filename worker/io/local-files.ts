@@ -20,7 +20,8 @@ const isBelow = (folder: string, file: string) => `${file}${path.sep}`.startsWit
  * @throws OutsideFolderError, or the error of the file system if the file does not exist
  */
 export function confine(file: string, folder = path.dirname(file)): string {
-  const [real, root] = [realpathSync.native(file), realpathSync.native(folder)];
+  const real = realpathSync.native(file);
+  const root = realpathSync.native(folder);
   if (isBelow(root, real) || [...cacheBlobs(root), ...linkTargets()].some((each) => isBelow(each, real))) return real;
   const advice = `replace the link with a copy, or if you trust it, add its target to ${linkTargetsVariable}`;
   throw new OutsideFolderError(`${file} is a link to ${real}, which is outside ${folder}; ${advice}`);

@@ -58,7 +58,8 @@ function matches(entry: string, url: URL): boolean {
   if (entry === '*') return true;
   const [, bracketed, plain, port] = /^(?:\[(.+)\]|([^:]+))(?::(\d+))?$/.exec(entry) ?? [];
   if (port !== undefined && port !== (url.port || (url.protocol === 'https:' ? '443' : '80'))) return false;
-  const [pattern, host] = [bracketed ?? plain ?? entry, hostOf(url)];
+  const pattern = bracketed ?? plain ?? entry;
+  const host = hostOf(url);
   if (isIP(host) !== 0) return isInRanges(host, [pattern]);
   return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }

@@ -23,7 +23,8 @@ export class Caller<Request, Response> {
 
   async call(body: Request): Promise<Response> {
     if (this.#failure !== undefined) throw this.#failure;
-    const [id, response] = [this.#nextId++, Promise.withResolvers<Response>()];
+    const id = this.#nextId++;
+    const response = Promise.withResolvers<Response>();
     this.#post({ id, body });
     this.#pending.set(id, response);
     return await response.promise;

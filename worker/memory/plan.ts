@@ -146,7 +146,8 @@ function splitDeferred(
   singleRank: boolean,
 ): { deferred: Event[]; current: Event[] } {
   const deferredValues = new Set<ValueId>();
-  const [deferred, current]: [Event[], Event[]] = [[], []];
+  const deferred: Event[] = [];
+  const current: Event[] = [];
   for (const event of events) {
     const isDeferred =
       (['await', 'copyBack', 'update', 'average'].includes(event.kind) && !('isCurrent' in event)) ||

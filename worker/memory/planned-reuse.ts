@@ -12,7 +12,9 @@ export function plannedReuse(graph: Graph, events: readonly Event[]): { allocate
   const live = new RefCounts(graph);
   for (const { value } of [...graph.variables, ...graph.constants]) live.retain(value);
   const bytesOf = (root: ValueId | undefined) => (root === undefined ? 0 : (graph.values[root]?.bytes ?? 0));
-  let [allocatedBytes, plannedBytes, pool] = [0, 0, 0];
+  let allocatedBytes = 0;
+  let plannedBytes = 0;
+  let pool = 0;
   const make = (root: ValueId | undefined): void => {
     const taken = Math.min(pool, bytesOf(root));
     pool -= taken;

@@ -23,7 +23,8 @@ export function pytorchWeight(
   file: ReadonlyMap<string, SourceTensor>,
 ): SourceTensor | undefined {
   const slash = name.lastIndexOf('/');
-  const [layer, weightName] = [name.slice(0, slash), name.slice(slash + 1)];
+  const layer = name.slice(0, slash);
+  const weightName = name.slice(slash + 1);
   const weight = file.get(`${layer}.${pytorchNames[weightName]}`);
   // Early BERT checkpoints use the names gamma and beta. Flax files use `kernel`, already in the model's axis order.
   if (weight === undefined) return file.get(`${layer}.${weightName}`);
@@ -50,7 +51,8 @@ export function withRecurrentKernels(file: readonly SourceTensor[]): SourceTenso
         tensor && { ...transposeKernel('kernel', [], tensor), name: as(at === 0 ? 'kernel' : 'recurrent_kernel') },
     );
     // PyTorch's two biases are equivalent to their sum.
-    const [one, other] = [found('bias_ih'), found('bias_hh')];
+    const one = found('bias_ih');
+    const other = found('bias_hh');
     const sum = one && { ...one, name: as('bias'), addend: other };
     replaced.set(
       `${module}${suffix}`,

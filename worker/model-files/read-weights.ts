@@ -225,7 +225,8 @@ async function* floatChunks(
 ): AsyncGenerator<Float32Array> {
   const { type, quantization } = values;
   const { first = 0, end = values.elements } = range ?? {};
-  const [offset, elements] = [values.offset + storedBytes({ ...values, elements: first }), end - first];
+  const offset = values.offset + storedBytes({ ...values, elements: first });
+  const elements = end - first;
   const buffer = spareBuffers.pop()?.deref() ?? new ArrayBuffer(chunkBytes);
   using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
   const capacity = chunkBytes / Math.max(4, storedArrays[type].BYTES_PER_ELEMENT);

@@ -74,7 +74,8 @@ export async function loadReads(
   const count = Math.min(threads, Math.max(1, Math.floor(maxBufferBytes / (2 * bufferBytes))));
   let done = 0;
   await drainConcurrently(reads, count, async (queue) => {
-    const [stored, converted] = [new SharedArrayBuffer(bufferBytes), new SharedArrayBuffer(bufferBytes)];
+    const stored = new SharedArrayBuffer(bufferBytes);
+    const converted = new SharedArrayBuffer(bufferBytes);
     for (const { sources, first, end } of queue) {
       const values = new Float32Array(stored, 0, end - first);
       await readTensor(sources[0]!, values, first);

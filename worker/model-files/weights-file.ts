@@ -103,7 +103,8 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
 
 export function concatenate(files: readonly ReadableFile[]): ReadableFile {
   const read = async (offset: number, target: Uint8Array) => {
-    let [start, done] = [0, 0];
+    let start = 0;
+    let done = 0;
     for (const file of files) {
       const at = offset + done - start;
       if (done < target.length && at >= 0 && at < file.bytes) done += await file.read(at, target.subarray(done));

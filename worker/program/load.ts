@@ -34,7 +34,8 @@ export function moduleFile(source: ProgramSource, workingDirectory: string): str
  * @param seed of Math.random while its module runs
  */
 export async function loadProgram(source: ProgramSource, workingDirectory: string, seed = 0): Promise<TrainingProgram> {
-  const [file, field] = [moduleFile(source, workingDirectory), codeFieldOf(source)];
+  const file = moduleFile(source, workingDirectory);
+  const field = codeFieldOf(source);
   if (file === undefined) return loadBuiltin(source.builtin!);
   // Require a regular file: reading a FIFO would block until it has a writer.
   if (statSync(file, { throwIfNoEntry: false })?.isFile() !== true) {

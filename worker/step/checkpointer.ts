@@ -101,7 +101,8 @@ export class Checkpointer {
 
   /** Also taken if the group stops because a pod is terminating. */
   #snapshotToMemory(): void {
-    const [snapshots, trainer] = [this.#memorySnapshots, this.#trainer];
+    const snapshots = this.#memorySnapshots;
+    const trainer = this.#trainer;
     if (snapshots === undefined || trainer.drainMs === undefined) return;
     if (trainer.shouldContinue() ? !snapshots.isDue : !trainer.wasStopped) return;
     const position = trainer.position();

@@ -150,7 +150,8 @@ export class Trainer {
     const { startSample, globalBatchSize, dataStreams } = this.#shard;
     const samples = startSample + (this.#completedSteps - start.step) * globalBatchSize;
     const { skippedSteps, schedule } = this.weights;
-    const [step, updates] = [this.#completedSteps, schedule.updatesAfter(this.#completedSteps)];
+    const step = this.#completedSteps;
+    const updates = schedule.updatesAfter(this.#completedSteps);
     return {
       ...countersOf(start),
       step,

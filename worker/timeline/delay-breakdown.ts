@@ -27,7 +27,8 @@ export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBre
   const seconds = recordedSeconds(step);
   if (isSharded(timeline)) {
     // The link's lower bound covers only all-reduces, so that of a sharded step is its compute time.
-    const [copies, sharding] = [secondsIn(step, ['markReady']), secondsIn(step, ['wait'])];
+    const copies = secondsIn(step, ['markReady']);
+    const sharding = secondsIn(step, ['wait']);
     const causes = { copies, straggler: 0, slowLink: 0, sharding, other: 0 };
     return { seconds, lowerBoundSeconds: seconds - copies - sharding, causes };
   }

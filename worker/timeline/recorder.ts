@@ -122,7 +122,8 @@ export class StepRecorder {
     this.#hasBegunBackward ||= kind === 'backward';
     if (this.#waiting === undefined) return now;
     const { bucket } = this.#waiting;
-    const [ready, transfer] = [this.#ready.get(bucket), this.#options.transferOf(bucket)];
+    const ready = this.#ready.get(bucket);
+    const transfer = this.#options.transferOf(bucket);
     if (ready !== undefined && transfer !== undefined)
       this.#awaited.push({ ...this.#waiting, ready, transfer, over: now });
     this.#waiting = undefined;

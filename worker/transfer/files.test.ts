@@ -3,9 +3,9 @@ import { randomBytes } from 'node:crypto';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { credentials } from '../../test/security/credentials.ts';
+import { type ControlPort, openControlPort } from '../membership/control-port.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { chunksOf, type FileAccess } from '../storage/storage.ts';
-import { type ControlPort, openControlPort } from '../membership/control-port.ts';
 import { RemoteFiles, serveFiles } from './files.ts';
 
 describe('the files of rank 0', function () {

@@ -3,8 +3,6 @@ import path from 'node:path';
 import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { tlsChannel } from '../communication/auth/mutual-tls.ts';
-import { chunksOf, type FileAccess } from '../storage/storage.ts';
-import { codeOf } from '../storage/storage-error.ts';
 import { channelOptions } from '../membership/channel.ts';
 import { chunkBytes, stream } from '../membership/coordinator.ts';
 import {
@@ -15,6 +13,8 @@ import {
   type FilesServer,
   FilesService,
 } from '../membership/generated/control.ts';
+import { chunksOf, type FileAccess } from '../storage/storage.ts';
+import { codeOf } from '../storage/storage-error.ts';
 
 /** Fits the header of a checkpoint. */
 const maxReadBytes = 128 << 20;

@@ -4,7 +4,13 @@ import { AllReduceError, peerLostError } from '../communication/all-reduce-error
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { channelOptions } from '../membership/channel.ts';
 import { chunkBytes } from '../membership/coordinator.ts';
-import { type Piece, PiecesClient, type PiecesServer, PiecesService, type Placed } from '../membership/generated/control.ts';
+import {
+  type Piece,
+  PiecesClient,
+  type PiecesServer,
+  PiecesService,
+  type Placed,
+} from '../membership/generated/control.ts';
 
 /** How a rank reaches the others. It can be posted to another thread. */
 export interface PieceReceivers {

@@ -33,7 +33,8 @@ async function addressOf(
 ): Promise<Address | undefined> {
   try {
     const pod = await client.get<Pod>(podResource, namespace, name);
-    const [host, port] = [pod.status?.podIP, publishedPort(pod, containerPort)];
+    const host = pod.status?.podIP;
+    const port = publishedPort(pod, containerPort);
     return pod.status?.phase === 'Running' && host !== undefined ? { host, port } : undefined;
   } catch {
     return undefined;

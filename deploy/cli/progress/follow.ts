@@ -58,7 +58,8 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   const logs = new Map<FollowedJob, WorkerLog>();
   const draining: Promise<void>[] = [];
   const followLog = (entry: FollowedJob) => {
-    const [pod, previous] = [rankZeroPod(entry.job), logs.get(entry)];
+    const pod = rankZeroPod(entry.job);
+    const previous = logs.get(entry);
     if (previous?.pod === pod || entry.state.attempt === 0) return;
     if (previous !== undefined) draining.push(previous.close(options.signal));
     logs.set(

@@ -1,7 +1,9 @@
 import { defineTraining, loadTokenizer, textDataset } from 'hayate';
 import { z } from 'zod';
 
-const [sequenceLength, contextLength, width] = [64, 6, 16];
+const sequenceLength = 64;
+const contextLength = 6;
+const width = 16;
 
 const split = (folder: string, name: string) =>
   textDataset(`${folder}/${name}.jsonl`, {

@@ -31,7 +31,9 @@ export default defineTraining({
 function packedWalks(batchSize: number, sequenceLength: number): Batch {
   const below = (limit: number) => Math.floor(Math.random() * limit);
   const tokens = () => new Int32Array(batchSize * sequenceLength);
-  const [ids, positions, y] = [tokens(), tokens(), tokens()];
+  const ids = tokens();
+  const positions = tokens();
+  const y = tokens();
   for (let at = 0; at < ids.length; at++) {
     const isFirst = at % sequenceLength === 0 || below(sequenceLength) < 3;
     positions[at] = isFirst ? 0 : positions[at - 1]! + 1;

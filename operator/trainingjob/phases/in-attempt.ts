@@ -95,7 +95,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     startup === undefined
       ? runningConditions(observed, members)
       : [accepted, withOverdue(startup.condition, removal.overdue)];
-  const [compilation, preparation] = [compilationOf(observed), preparationOf(observed)];
+  const compilation = compilationOf(observed);
+  const preparation = preparationOf(observed);
   const isRejoining = status.recovery !== undefined && !isRunning;
   // Survivors become unready and ready one by one, which must not cost a status write each.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);

@@ -28,7 +28,8 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
   };
   jobs.onChange((change) => {
     if (change.kind !== 'update') return;
-    const [before, after] = [shortageIndex(change.before), shortageIndex(change.object)];
+    const before = shortageIndex(change.before);
+    const after = shortageIndex(change.object);
     if (before === after) return;
     if (after !== undefined) wakeHolders(jobs, queue);
     // A job has got its quota, so there may be some left for the next.

@@ -7,7 +7,7 @@ import { complete, outputs, programNamed } from '../outcomes.ts';
 import { type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';
 
 const xla = { env: { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' }, startupSeconds: 600, timeoutSeconds: 300 };
-const llama = { ...xla, program: { module: path.join(import.meta.dirname, 'program.ts') }, globalBatchSize: 12 };
+const llama = { ...xla, program: programNamed('quantized-llama'), globalBatchSize: 12 };
 
 /** All weights of a model, in the order of their names. */
 async function weightsIn(file: string): Promise<number[]> {
@@ -102,7 +102,7 @@ describe('communication.quantization', function () {
         return exits.map(({ termination }) => termination?.class);
       };
       assert.ok((await exitsWith({})).includes('nonFinite'));
-      assert.match(rig.checkpoints().at(-1)!, /step-4\./);
+      assert.match(rig.checkpoints().at(-1), /step-4\./);
     });
   }
 });

@@ -1,4 +1,4 @@
-"""Writes reference.safetensors: the weights of a tiny Llama after program.ts has trained it, by the simulation."""
+"""Writes reference.safetensors: the weights of a tiny Llama after ../programs/quantized-llama.ts, as simulated."""
 
 import pathlib
 import sys

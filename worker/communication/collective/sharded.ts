@@ -10,7 +10,8 @@ export function program(
   { rank, elements, chunkElements }: CollectiveShape,
   { phase, group, rowElements }: NonNullable<CollectiveShape['sharded']>,
 ): Step[] {
-  const [to, from] = [receivers(rank, group), senders(rank, group)];
+  const to = receivers(rank, group);
+  const from = senders(rank, group);
   const rounds = chunks(0, elements, chunkElements).map(({ offset, length }): Step[] => {
     const chunkOf = (owner: number) => ({ offset: group.indexOf(owner) * rowElements + offset, length });
     if (phase === 'all-gather') {

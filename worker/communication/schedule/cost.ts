@@ -38,7 +38,8 @@ export function allReduceSeconds(
     case 'one-shot':
       return alpha + 2 * peers * o + bytes * (toAll + peers * gamma);
     case 'recursive-doubling': {
-      const [rounds, localRounds] = [Math.log2(worldSize), Math.log2(local)];
+      const rounds = Math.log2(worldSize);
+      const localRounds = Math.log2(local);
       const sending = (rounds - localRounds) * beta + localRounds * localBeta;
       // Unlike the other collectives, chunks are not pipelined: each completes all rounds before the next starts.
       const chunks = Math.max(1, Math.ceil(bytes / (ranks.chunkBytes ?? Infinity)));
@@ -111,7 +112,8 @@ function interpolate(times: readonly AllReduceTime[], bytes: number): number {
   const at = times.findIndex((time) => time.bytes >= bytes);
   if (at === 0) return times[0]!.seconds;
   if (at < 0) return (bytes * times.at(-1)!.seconds) / times.at(-1)!.bytes;
-  const [low, high] = [times[at - 1]!, times[at]!];
+  const low = times[at - 1]!;
+  const high = times[at]!;
   return low.seconds + ((bytes - low.bytes) * (high.seconds - low.seconds)) / (high.bytes - low.bytes);
 }
 

@@ -93,7 +93,8 @@ function earliest(buckets: LaunchInputs['buckets']): number {
 
 /** The largest aligned size up to `maxBytes` whose all-reduce takes at most `seconds`. */
 function bytesWithin(seconds: number, maxBytes: number, secondsOf: LaunchInputs['secondsOf']): number {
-  let [low, high] = [0, Math.floor(maxBytes / alignmentBytes)];
+  let low = 0;
+  let high = Math.floor(maxBytes / alignmentBytes);
   while (low < high) {
     const middle = Math.ceil((low + high) / 2);
     if (secondsOf(middle * alignmentBytes) <= seconds) low = middle;

@@ -53,9 +53,12 @@ export function predictUpdate(
   const ends = new Map<number, number>();
   const simulate = (origin: number): PredictedStep => {
     const timed = new Map<number, PredictedBucket>();
-    let [now, waitedSeconds, launched] = [0, 0, 0];
+    let now = 0;
+    let waitedSeconds = 0;
+    let launched = 0;
     const launch = ({ bucket, seconds }: TimedLaunch) => {
-      const [times, level] = [timed.get(bucket)!, plan.buckets[bucket]!.level ?? 'betweenPods'];
+      const times = timed.get(bucket)!;
+      const level = plan.buckets[bucket]!.level ?? 'betweenPods';
       const startSeconds = Math.max(now, idleAt[level] - origin);
       times.startSeconds = Math.min(times.startSeconds, startSeconds);
       times.endSeconds = startSeconds + seconds;

@@ -11,7 +11,8 @@ export async function largestSize(
   peakOf: (size: number) => Promise<number>,
   { firstSize, baseBytes, budgetBytes }: { firstSize: number; baseBytes: number; budgetBytes: number },
 ): Promise<number> {
-  let [fits, exceeds] = [0, maxSize + 1];
+  let fits = 0;
+  let exceeds = maxSize + 1;
   let previous = { size: 0, bytes: baseBytes };
   for (let size = firstSize; ; ) {
     const bytes = await peakOf(size);

@@ -65,7 +65,8 @@ export function shardingOptions(
   const segments = defaultForwardSegments(graph, target.compiler?.settings.device ?? 'cpu', hasPeers);
   const shardings = hasPeers && target.compiler ? allowedShardings(options, graph) : ['None' as const];
   return shardings.map((sharding) => {
-    const [shards, copyShards] = [sharding === 'None' ? 1 : ranks!.worldSize, workingShards(sharding, ranks)];
+    const shards = sharding === 'None' ? 1 : ranks!.worldSize;
+    const copyShards = workingShards(sharding, ranks);
     const fewestSegments = sharding === 'None' ? segments : Math.max(segments, minShardedSegments);
     return {
       space: {

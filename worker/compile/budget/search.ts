@@ -55,7 +55,8 @@ export class StrategySearch {
   /** The fastest candidate found that fits, or the smallest if none does. */
   async choose(budgetBytes: number): Promise<Candidate> {
     const path = await this.descend(budgetBytes);
-    const [previous, last] = [path.at(-2), path.at(-1)];
+    const previous = path.at(-2);
+    const last = path.at(-1);
     if (previous === undefined || last.deviceBytes > budgetBytes) return last;
     const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best = last;

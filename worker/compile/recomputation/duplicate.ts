@@ -20,7 +20,8 @@ export function withRecomputation(graph: Graph, level: number, forwardSegments: 
       producers.set(view.outputs[0] as ValueId, view);
   }
 
-  const [values, randomInputs] = [[...graph.values], [...graph.randomInputs]];
+  const values = [...graph.values];
+  const randomInputs = [...graph.randomInputs];
   const nodes: Node[] = [];
   const copies = new Map<ValueId, ValueId>();
   const append = (node: Node) => {
@@ -37,7 +38,8 @@ export function withRecomputation(graph: Graph, level: number, forwardSegments: 
   };
   const recompute = (id: ValueId, { layer }: Node): ValueId => {
     if (!copies.has(id)) {
-      const [producer, randomInput] = [producers.get(id), resampled.get(id)];
+      const producer = producers.get(id);
+      const randomInput = resampled.get(id);
       if (randomInput) randomInputs.push({ ...randomInput, value: copyValue(id) });
       if (producer) append({ ...producer, layer, role: 'inputGradient', outputs: producer.outputs.map(copyValue) });
     }

@@ -57,7 +57,8 @@ function findUses({ graph, partition: { segmentOf }, inlined, pinned: given }: S
   const sources = new Map<ValueId, readonly ValueId[]>();
   const producedIn = new Map<ValueId, number | undefined>();
   const readsOf = (node: Node) => [...new Set(inputsOf(node).flatMap((id) => sources.get(id) ?? id))];
-  const [readInBackward, pinned] = [new Set<ValueId>(), new Set(given)];
+  const readInBackward = new Set<ValueId>();
+  const pinned = new Set(given);
   for (const node of graph.nodes) {
     const reads = readsOf(node);
     if (inlined.has(node)) {
@@ -74,7 +75,8 @@ function findUses({ graph, partition: { segmentOf }, inlined, pinned: given }: S
 
 /** On the source side of the cut are the values that the backward pass needs and the nodes that it recomputes. */
 function cheapestSelection(nodes: readonly Node[], uses: Uses, { bytesOf, timeOf }: Costs, price: number): Node[] {
-  const [source, sink] = [-1, -2];
+  const source = -1;
+  const sink = -2;
   const vertexOf = ({ id }: Node) => -3 - id;
   const edges = nodes.flatMap((node): Edge[] => [
     { from: vertexOf(node), to: sink, capacity: Math.ceil(timeOf(node)) },

@@ -103,7 +103,8 @@ class Batcher {
   #concatenate(origin: Origin, ids: readonly ValueId[]): ValueId {
     const editor = this.#editor;
     const first = ids[0] as ValueId;
-    const [rows, columns] = [elementsOf(this.#shape(first).slice(0, -1)), this.#shape(first).at(-1) as number];
+    const rows = elementsOf(this.#shape(first).slice(0, -1));
+    const columns = this.#shape(first).at(-1) as number;
     const shape = [ids.length * rows, columns];
     const key = ids.map((id) => editor.root(id)).join();
     const source = editor.producer(first);
@@ -149,7 +150,8 @@ class Batcher {
     const steps = ids.flatMap((id) => this.#editor.producer(id) ?? []);
     const keys = new Set(steps.map((step) => this.#rowFunction(step)));
     if (steps.length < ids.length || keys.size > 1 || keys.has(undefined)) return undefined;
-    const [first, operands] = [steps[0] as Node, inputsNamed(steps, 'a')];
+    const first = steps[0] as Node;
+    const operands = inputsNamed(steps, 'a');
     const stacked = isMatMul(first) ? this.#concatenate(first, operands) : this.#stackProducts(operands);
     return stacked === undefined ? undefined : this.#applyStacked(first, stacked, ids.length);
   }

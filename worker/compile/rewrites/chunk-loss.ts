@@ -68,7 +68,8 @@ function findHead(graph: Graph): Head | undefined {
   const head = graph.nodes.findLast((node) => node.role === 'forward' && isContraction(node) && !node.isLoss);
   if (head === undefined || !isMatMul(head) || head.attrs['transposeA'] || !isMatrix(head.inputs['b']))
     return undefined;
-  const [rows, classes] = [rowsOf(shapeOf(outputOf(head))), shapeOf(outputOf(head)).at(-1)];
+  const rows = rowsOf(shapeOf(outputOf(head)));
+  const classes = shapeOf(outputOf(head)).at(-1);
   const logits = new Set<unknown>(head.outputs);
 
   const combinationOf = (node: Node): Combination | undefined => {
@@ -138,7 +139,8 @@ function emitChunk(
     if (earlier === undefined) logits.set(whole.id, output);
     else if (combination === 'concat') earlier.push(output);
     else {
-      const [a, b] = [earlier.pop(), combination === 'mean' ? weighted(output) : output];
+      const a = earlier.pop();
+      const b = combination === 'mean' ? weighted(output) : output;
       earlier.push(a === undefined ? b : editor.emit(origin, { kernel: 'Add', inputs: { a, b }, attrs: {} }, shape));
     }
   }

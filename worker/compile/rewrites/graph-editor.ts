@@ -39,7 +39,8 @@ export class GraphEditor {
   append(call: KernelCall & Origin): void {
     const node = { ...call, id: this.#nodes.length };
     if (node.kernel === 'Reshape') {
-      const [output, x] = [node.outputs[0] as ValueId, this.root(node.inputs['x'] as ValueId)];
+      const output = node.outputs[0] as ValueId;
+      const x = this.root(node.inputs['x'] as ValueId);
       this.#values[output] = { ...this.value(output), bytes: 0, aliasOf: x };
       node.inputs = { x };
     }

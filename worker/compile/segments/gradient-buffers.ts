@@ -58,17 +58,20 @@ export function planGradientBuffers(
   const groups = Map.groupBy(ordered, (each) => (fillsBucket(each) ? each : `${segmentOf(each)} ${typeOf(each)}`));
   let id = 0;
   return [...groups.values()].map((group) => {
-    const [type, segment] = [typeOf(group[0] as Variable), segmentOf(group[0] as Variable)];
+    const type = typeOf(group[0] as Variable);
+    const segment = segmentOf(group[0] as Variable);
     const layer = Math.min(...ordered.filter((each) => segmentOf(each) <= segment).map((each) => each.layer));
     let total = 0;
     const members = group.map((variable) => {
-      const [offset, length] = [total, elementsOf(variable.shape)];
+      const offset = total;
+      const length = elementsOf(variable.shape);
       total += length;
       return { variable, offset, length };
     });
     const size = maxBucketBytes / elementBytes[type];
     const buckets = Array.from({ length: Math.ceil(total / size) }, (_, at) => {
-      const [first, elements] = [at * size, Math.min(size, total - at * size)];
+      const first = at * size;
+      const elements = Math.min(size, total - at * size);
       const parts = partsOf(members, first, first + elements);
       const bucket = { id: id++, layer, elements, parts, ...(type === 'bf16' && { elementBytes: 2 }) };
       return { first, bucket };
@@ -80,7 +83,8 @@ export function planGradientBuffers(
 
 function partsOf(members: GradientBuffer['members'], start: number, end: number): Bucket['parts'] {
   return members.flatMap(({ variable, offset, length }) => {
-    const [from, to] = [Math.max(start, offset), Math.min(end, offset + length)];
+    const from = Math.max(start, offset);
+    const to = Math.min(end, offset + length);
     return from < to
       ? [{ variable: variable.index, first: from - offset, offset: from - start, length: to - from }]
       : [];
@@ -100,7 +104,8 @@ export function submissions(
 
 /** Makes the results of a buffer's collectives visible to later segments. */
 export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'buckets'>, isCurrent = false): Action[] {
-  const [ids, when] = [buckets.map(({ bucket }) => bucket.id), isCurrent ? { isCurrent } : {}];
+  const ids = buckets.map(({ bucket }) => bucket.id);
+  const when = isCurrent ? { isCurrent } : {};
   return [
     ...ids.map((bucket): Action => ({ kind: 'await', bucket, ...when })),
     { kind: 'copyBack', value, buckets: ids, ...when },

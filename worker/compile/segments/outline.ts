@@ -115,7 +115,8 @@ export class Outliner {
     const segments = Array.from({ length: last + 1 }, () => new SegmentBuilder(this.step));
     const barriers = chunkBarriers(this.source);
     for (const node of this.source.nodes) {
-      const [segment, awaited] = [segments[this.#segmentOf[node.id] as number], barriers.get(node)];
+      const segment = segments[this.#segmentOf[node.id] as number];
+      const awaited = barriers.get(node);
       if (!this.#recomputed.has(node)) segment?.compute(node);
       if (awaited !== undefined) segment?.barrier([...node.outputs, ...awaited]);
     }

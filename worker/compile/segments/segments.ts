@@ -87,7 +87,8 @@ export function segmentInference(
   const { gathers, borrowed } = repeatGathers(outliner, segments, training);
   const before = scheduleGathers(gathers, middle);
   const definesWeights = (action: Action) => action.kind === 'run' && graph.nodes[action.node]!.outputs.length > 0;
-  const [{ variables, constants, ...graph }, gathered] = [outliner.graph(), new Set(outliner.sharded.values())];
+  const { variables, constants, ...graph } = outliner.graph();
+  const gathered = new Set(outliner.sharded.values());
   const isResident = ({ value }: { value: ValueId }) => !gathered.has(value);
   return {
     graph: { ...graph, outputs, variables: variables.filter(isResident), constants: constants.filter(isResident) },

@@ -193,7 +193,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const rowOf = (copies: ShardCopies) => copies.packShards(packing, (each) => newShard(copies, each), 'f32');
     const stages = gatherStages(this.#outliner, buffers, rowOf, true);
     const copies = this.#open();
-    for (const [variable, tensor] of copies.unpack(packing, copies.use(buffers.at(-1)!.value)))
+    for (const [variable, tensor] of copies.unpack(packing, copies.use(buffers[buffers.length - 1]!.value)))
       this.#updates.assign(copies, variable, tensor, this.#options.worldSize);
     return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[this.#update(copies, 1)]]), startsEarly: true }];
   }

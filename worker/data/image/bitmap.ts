@@ -29,7 +29,8 @@ export function flipHorizontally(image: Bitmap): Bitmap {
   // have three bytes of padding for the last one.
   const data = new Uint8Array(source.length + 3);
   const row = new Uint8Array(rowBytes + 3);
-  const [input, output] = [new DataView(row.buffer), new DataView(data.buffer)];
+  const input = new DataView(row.buffer);
+  const output = new DataView(data.buffer);
   for (let start = 0; start < source.length; start += rowBytes) {
     row.set(source.subarray(start, start + rowBytes));
     for (let to = start, from = rowBytes - channels; from >= 0; to += channels, from -= channels)

@@ -21,7 +21,8 @@ export class BlockLayout {
   locate(index: number): { block: number; offset: number } {
     if (!(Number.isInteger(index) && index >= 0 && index < this.numSamples))
       throw new RangeError(`the dataset has ${this.numSamples} samples, but none with index ${index}`);
-    let [low, high] = [0, this.counts.length];
+    let low = 0;
+    let high = this.counts.length;
     while (high - low > 1) {
       const middle = (low + high) >>> 1;
       if (this.start(middle) <= index) low = middle;

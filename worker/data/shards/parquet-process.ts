@@ -62,7 +62,8 @@ const partBytes = 8 << 20;
 async function serve({ task, limits }: DecodeRequest): Promise<void> {
   const values = task.kind === 'footer' ? [decodeFooter(task)] : await decodeRows(task);
   const ends: number[] = [];
-  let [total, sent] = [0, 0];
+  let total = 0;
+  let sent = 0;
   for (const [at, value] of values.entries()) {
     total += bytesOf(value);
     if (total > limits.resultBytes) throw new RangeError(`it decodes to more than ${formatBytes(limits.resultBytes)}`);

@@ -16,7 +16,8 @@ let timer: NodeJS.Timeout | undefined;
 parentPort?.on('message', (limits: DecodeLimits | null) => {
   clearInterval(timer);
   if (limits === null) return;
-  const [startBytes, startMs] = [process.memoryUsage.rss(), cpuMs()];
+  const startBytes = process.memoryUsage.rss();
+  const startMs = cpuMs();
   timer = setInterval(() => {
     if (process.memoryUsage.rss() - startBytes > limits.memoryBytes)
       abort(`${formatBytes(limits.memoryBytes)} of memory`);

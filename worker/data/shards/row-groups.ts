@@ -71,7 +71,8 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   if (footer === undefined) return;
   let rowsBefore = 0;
   for (const group of footer.metadata.row_groups) {
-    const [first, numSamples] = [rowsBefore, Number(group.num_rows)];
+    const first = rowsBefore;
+    const numSamples = Number(group.num_rows);
     const storedBytes = total(group, 'total_compressed_size');
     const sizeBytes = Math.max(storedBytes, total(group, 'total_uncompressed_size'));
     const decodedBytes = sizeBytes + bytesPerValue * (total(group, 'num_values') + numSamples);

@@ -33,7 +33,8 @@ export async function* tarSamples(
     entry.resume();
     const { name, type, size } = entry.header;
     if (!(Number.isSafeInteger(size) && size >= 0)) throw new Error('an entry has an invalid size');
-    const [start, contents] = [end, entry.offset + recordBytes];
+    const start = end;
+    const contents = entry.offset + recordBytes;
     end = contents + (type === 'directory' ? 0 : Math.ceil(size / recordBytes) * recordBytes);
     const [, key, extension] = (name.length <= maxNameLength && /^((?:.*\/)?[^./]+)\.([^/]+)$/.exec(name)) || [];
     if (type !== 'file' || key === undefined || extension === undefined) {

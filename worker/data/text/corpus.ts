@@ -152,7 +152,8 @@ async function versionOf(file: DataFile): Promise<string> {
 
 async function loadIntoMemory(request: CorpusRequest): Promise<Corpus> {
   const encoder = new Encoder(request.tokenizer, request.settings);
-  const [tokens, rows]: [Uint32Array[], Uint32Array[]] = [[], []];
+  const tokens: Uint32Array[] = [];
+  const rows: Uint32Array[] = [];
   let count = 0;
   const inline = { encode: async (each: Parameters<EncoderPool['encode']>[0]) => encodeRows(encoder, each) };
   const description = await tokenize(request, inline, 1, (moreTokens, moreRows) => {
@@ -217,8 +218,11 @@ async function tokenize(
   let format: TextFormat | undefined;
   let hasChats: boolean | undefined;
   let batch: Queued[] = [];
-  let [checksum, done, numRows] = [0, 0, 0];
-  const [formats, unused] = [new Set<TextFormat>(), new Set<string>()];
+  let checksum = 0;
+  let done = 0;
+  let numRows = 0;
+  const formats = new Set<TextFormat>();
+  const unused = new Set<string>();
   const progress = throttledProgress();
   const labels = new Map<string, number>();
   const labelIndexOf = (label: string) => {
@@ -262,7 +266,8 @@ async function tokenize(
     }
   };
 
-  let [batchBytes, rowsLeft] = [0, columns.maxRows ?? Infinity];
+  let batchBytes = 0;
+  let rowsLeft = columns.maxRows ?? Infinity;
   const rowOptions = { columns: columnsOf(columns), sampleBy: columns.sampleBy ?? 'line', skip: skipLater };
   const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
   const unseen = new Set(mapped);

@@ -125,12 +125,14 @@ export class Encoder {
   #tokenize({ text, spans }: LabelledText): Uint32Array {
     const pieces = (this.#previous = this.#piecesOf(checked(text)));
     const tokens = new Uint32Array(pieces.reduce((sum, { ids }) => sum + ids.length, 0));
-    let [offset, count] = [0, 0];
+    let offset = 0;
+    let count = 0;
     for (const { text: piece, ids } of pieces) {
       tokens.set(ids, count);
       for (const [start, end] of spans) {
         if (end <= offset || start >= offset + piece.length) continue;
-        const [first, last] = [this.#locate(piece, start - offset), this.#locate(piece, end - offset)];
+        const first = this.#locate(piece, start - offset);
+        const last = this.#locate(piece, end - offset);
         for (let at = first.index; at < last.index + Number(last.isInside); at++) tokens[count + at]! |= labelBit;
       }
       offset += piece.length;
@@ -168,7 +170,8 @@ export class Encoder {
 
   /** The token at an offset. The tokenizer gives no offsets, so the text before it is tokenized again. */
   #locate(piece: string, offset: number): { index: number; isInside: boolean } {
-    const [ids, prefix] = [this.#idsOf(piece), this.#idsOf(piece.slice(0, Math.max(0, offset)))];
+    const ids = this.#idsOf(piece);
+    const prefix = this.#idsOf(piece.slice(0, Math.max(0, offset)));
     let index = commonLength(prefix, ids);
     if (index === prefix.length) return { index, isInside: false };
     const { length } = this.#tokenizer.decode(prefix);

@@ -67,7 +67,8 @@ export function turnOf(given: unknown, name: string): Turn {
     delete fields[key];
     return value;
   };
-  const [speaker, body] = [take('role', 'from'), take('content', 'value')];
+  const speaker = take('role', 'from');
+  const body = take('content', 'value');
   const role = shareGptRoles.get(speaker) ?? speaker;
   if (typeof role !== 'string' || !roles.includes(role))
     throw new Error(`${name} has the unknown role ${textOf(role)}, and not one of ${roles.join(', ')}`);

@@ -125,10 +125,13 @@ export function planPairs(
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0, maxDocuments: 2 };
   const starts = new Float64Array(shared(ends.length, 8));
   const integers = () => new Uint32Array(shared(ends.length, 4));
-  const [lengths, sampleEnds, chosenLengths] = [integers(), integers(), integers()];
+  const lengths = integers();
+  const sampleEnds = integers();
+  const chosenLengths = integers();
   const lengthOf = (at: number) => ends[at]! - (ends[at - 1] ?? 0) - 1;
   const sum = (values: readonly number[]) => values.reduce((total, each) => total + each, 0);
-  let [samples, pieces] = [0, 0];
+  let samples = 0;
+  let pieces = 0;
   for (let first = 0, end = 0; first < ends.length; first = end) {
     const answers: [number[], number[]] = [[], []];
     for (; rows[end] === rows[first]; end++) answers[Number(kinds[end] === sequenceKinds.rejected)]!.push(end);
@@ -160,7 +163,8 @@ export function planPairs(
 function piecesOf(rows: SequenceIndex, request: PackingRequest) {
   let count = 0;
   const counts = forEachPiece(rows, request, () => count++);
-  const [starts, lengths] = [new Float64Array(count), new Uint32Array(count)];
+  const starts = new Float64Array(count);
+  const lengths = new Uint32Array(count);
   count = 0;
   forEachPiece(rows, request, (start, length) => {
     starts[count] = start;
@@ -201,7 +205,8 @@ function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uin
   const binOf = new Uint32Array(lengths.length);
   const order = sortedBy(lengths, capacity + 1);
   /** By length: how many items are left, and where they end in `order`. */
-  const [left, ends] = [new Uint32Array(capacity + 1), new Uint32Array(capacity + 1)];
+  const left = new Uint32Array(capacity + 1);
+  const ends = new Uint32Array(capacity + 1);
   order.forEach((item, at) => {
     left[lengths[item]!]!++;
     ends[lengths[item]!] = at + 1;

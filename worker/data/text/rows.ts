@@ -215,8 +215,12 @@ async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
 /** Finds the elements of an array without parsing it, since the file may be larger than memory. */
 async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
   const buffer = new RowBuffer();
-  let [depth, line, firstLine] = [0, 1, 0];
-  let [isInString, isEscaped, hasEnded] = [false, false, false];
+  let depth = 0;
+  let line = 1;
+  let firstLine = 0;
+  let isInString = false;
+  let isEscaped = false;
+  let hasEnded = false;
   for await (const chunk of chunks) {
     let start = 0;
     for (let at = 0; at < chunk.length; at++) {

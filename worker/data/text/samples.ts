@@ -209,7 +209,8 @@ function report(
 ) {
   const { name, tokenizer, sequenceLength, includes = () => true, isHeldOut, trainedRows = 0 } = options;
   const { kept, cut, dropped, longest, positions } = counts;
-  let [numRows, untrained] = [0, 0];
+  let numRows = 0;
+  let untrained = 0;
   for (let row = 0, at = 0; row < corpus.numRows; row++) {
     while (corpus.rows[at]! < row) at++;
     numRows += Number(includes(row));

@@ -102,7 +102,8 @@ export async function openTokenizer(
   return await parseTokenizer(file.name, text, config);
 }
 
-const [maxCachedWords, maxCachedWordLength] = [50_000, 256];
+const maxCachedWords = 50_000;
+const maxCachedWordLength = 256;
 
 /** Forgets all words when it is full. */
 class WordCache<Value> extends Map<string, Value> {

@@ -99,7 +99,8 @@ let backends: Promise<{ capture: CaptureBackend; stock: ShapeBackend }> | undefi
  */
 export function shapeBackends(): Promise<{ capture: CaptureBackend; stock: ShapeBackend }> {
   backends ??= loadWasmModule().then(() => {
-    const [capture, stock] = [new CaptureBackend(), new WasmDevice(new ShapeBackend())];
+    const capture = new CaptureBackend();
+    const stock = new WasmDevice(new ShapeBackend());
     registerWasmLike('hayate-capture', capture, (...call) => capture.reportKernel(...call));
     registerWasmLike('hayate-stock', stock.backend, (...call) => runKernel(stock, ...call));
     void tf.setBackend('cpu');

@@ -98,7 +98,8 @@ export class KernelEngine implements EagerEngine {
   }
 
   between(from: number, to: number): number {
-    const [start, end] = [this.marks[from], this.marks[to]];
+    const start = this.marks[from];
+    const end = this.marks[to];
     if (start === undefined || end === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
     return end - start;
   }

@@ -68,7 +68,8 @@ function loadPackage(packages: readonly string[]): string {
 
 /** Node unloads an addon with its worker thread, and unloading TensorFlow crashes the process. */
 function keepLoaded(addon: string): void {
-  const [rtldLazy, rtldNodelete] = [0x1, 0x1000];
+  const rtldLazy = 0x1;
+  const rtldNodelete = 0x1000;
   if (platform === 'linux') dlopen({ exports: {} }, addon, rtldLazy | rtldNodelete);
 }
 

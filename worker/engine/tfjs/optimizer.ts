@@ -48,7 +48,8 @@ export function applyMean(variable: Float32Array, reduced: Float32Array, scale: 
 /** See `GradientTransforms`. */
 function transform({ variable, gradient }: Block, step: OptimizerStep, norms: Norms): void {
   const { clipNorm = Infinity, clipValue, l2, weightDecay } = step;
-  const [norm, { length }] = [Math.sqrt(norms.gradient), gradient];
+  const norm = Math.sqrt(norms.gradient);
+  const { length } = gradient;
   if (norm > clipNorm) for (let i = 0; i < length; i++) gradient[i]! *= clipNorm / norm;
   if (clipValue) for (let i = 0; i < length; i++) gradient[i] = Math.max(-clipValue, Math.min(clipValue, gradient[i]!));
   if (l2) for (let i = 0; i < length; i++) gradient[i]! += l2 * variable[i]!;
@@ -95,7 +96,9 @@ function momentum(
  */
 function rmsprop({ variable, slots, gradient }: Block, step: StepOf<'rmsprop'>): void {
   const { learningRate, decay, momentum, centered, epsilon } = step;
-  const [squares, means, velocity] = [slots[0]!, slots[1]!, slots.at(-1)!];
+  const squares = slots[0]!;
+  const means = slots[1]!;
+  const velocity = slots.at(-1)!;
   for (let i = 0; i < variable.length; i++) {
     let spread = decay * squares[i]! + (1 - decay) * gradient[i]! * gradient[i]!;
     squares[i] = spread;
@@ -127,7 +130,8 @@ function adam(
   { learningRate, beta1, beta2, epsilon, step }: StepOf<'adam'>,
 ): void {
   const [first, second] = slots as [Float32Array, Float32Array];
-  const [firstCorrection, secondCorrection] = [1 / (1 - beta1 ** step), 1 / (1 - beta2 ** step)];
+  const firstCorrection = 1 / (1 - beta1 ** step);
+  const secondCorrection = 1 / (1 - beta2 ** step);
   for (let i = 0; i < variable.length; i++) {
     const m = beta1 * first[i]! + (1 - beta1) * gradient[i]!;
     const v = beta2 * second[i]! + (1 - beta2) * gradient[i]! * gradient[i]!;

@@ -137,7 +137,8 @@ export class XlaEngine implements Engine {
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
     const { id, shape, type } = bufferOf(handle);
-    const [elements, end] = [elementsOf(shape), first + target.length];
+    const elements = elementsOf(shape);
+    const end = first + target.length;
     if (handle.dtype !== 'float32' || first < 0 || end > elements) {
       const tensor = `a ${handle.dtype} tensor of ${elements}`;
       throw new EngineError('kernelFailed', `cannot send float32 elements ${first} to ${end} of ${tensor}`);

@@ -76,7 +76,8 @@ function seriesSvg({ values, kind, positions, yScale, second }: Chart): string {
 
 function lineOf(positions: readonly number[], values: readonly number[], yScale: Scale): string {
   const points = values.map((value, at) => {
-    const [x, y] = [positions[at] as number, 1 - yScale.position(value)];
+    const x = positions[at] as number;
+    const y = 1 - yScale.position(value);
     return `${(size * x).toFixed(1)} ${(size * y).toFixed(1)}`;
   });
   return `M${points.join('L')}`;

@@ -55,7 +55,8 @@ export function digitNetwork({ layers, tensors }: TrainedModel): DigitLayer[] | 
   if (totalBytes(all) > smallStateBytes) return undefined;
   const weights = all.filter((tensor) => 'data' in tensor).values();
   const parameters = () => {
-    const [kernel, bias] = [weights.next().value, weights.next().value];
+    const kernel = weights.next().value;
+    const bias = weights.next().value;
     return { shape: kernel?.shape ?? [], kernel: base64(kernel), bias: base64(bias) };
   };
   return topology.data.config.layers.map((layer): DigitLayer => {

@@ -61,7 +61,8 @@ function stepsOf({ step, steps }: Span): string {
 
 /** The first and the last value. A point of a long run is a mean, unlike the last loss in the terminal. */
 function courseOf(spans: readonly Span[], values: readonly number[]): string {
-  const [first, last] = [threeDigits(values[0]!), threeDigits(values.at(-1)!)];
+  const first = threeDigits(values[0]!);
+  const last = threeDigits(values.at(-1)!);
   const end = spans.at(-1)!;
   return (values.length === 1 ? last : `from ${first} to ${last}`) + (end.steps > 1 ? ` in ${stepsOf(end)}` : '');
 }

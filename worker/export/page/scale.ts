@@ -16,7 +16,8 @@ export function linear(values: readonly number[], unit = 1): Scale {
   const highest = values.reduce((max, value) => Math.max(max, value), 0);
   const range = highest - lowest;
   const step = roundStep((range > 1e-12 * unit ? range : unit) / unit / spaces) * unit;
-  const [first, last] = [Math.floor(lowest / step), Math.max(Math.ceil(highest / step), 1)];
+  const first = Math.floor(lowest / step);
+  const last = Math.max(Math.ceil(highest / step), 1);
   return {
     position: (value) => (value / step - first) / (last - first),
     ticks: Array.from({ length: last - first + 1 }, (_, at) => (first + at) * step),
@@ -38,7 +39,9 @@ export function fractionScale(fractions: readonly number[]): Scale {
 export function linearOrLogarithmic(values: readonly number[]): Scale {
   const sorted = values.toSorted((a, b) => a - b);
   const at = (position: number) => sorted.at(position) ?? 0;
-  const [lowest, middle, highest] = [at(0), at(sorted.length >> 1), at(-1)];
+  const lowest = at(0);
+  const middle = at(sorted.length >> 1);
+  const highest = at(-1);
   if (lowest <= 0 || highest < 40 * middle) return linear(values);
   const first = Math.floor(Math.log10(lowest));
   const last = Math.ceil(Math.log10(highest));

@@ -28,13 +28,15 @@ function contract(a: Operand, b: Operand, needed: Subscripts): Operand {
   const batch = both.filter((letter) => needed.includes(letter));
   const summed = both.filter((letter) => !needed.includes(letter));
   const rest = ({ letters }: Operand) => letters.filter((letter) => !both.includes(letter) && needed.includes(letter));
-  const [freeA, freeB] = [rest(a), rest(b)];
+  const freeA = rest(a);
+  const freeB = rest(b);
   const matrices = (from: Operand, rows: Subscripts, columns: Subscripts) =>
     tf.reshape(
       arranged(from, [...batch, ...rows, ...columns]),
       [batch, rows, columns].map((letters) => tf.util.sizeFromShape(sizesOf(from, letters))),
     );
-  const [left, right] = [matrices(a, freeA, summed), matrices(b, summed, freeB)];
+  const left = matrices(a, freeA, summed);
+  const right = matrices(b, summed, freeB);
   const result = summed.length === 0 ? tf.mul(left, right) : tf.matMul(left, right);
   const tensor = tf.reshape(result, [...sizesOf(a, [...batch, ...freeA]), ...sizesOf(b, freeB)]);
   return { letters: [...batch, ...freeA, ...freeB], tensor };
@@ -42,7 +44,8 @@ function contract(a: Operand, b: Operand, needed: Subscripts): Operand {
 
 /** Contracts the operands from left to right. TensorFlow.js has `einsum` on few backends, and without gradients. */
 export const einsum: Decomposition = (inputs, attrs) => {
-  const [equation, tensors] = [attrs['equation'] as string, Object.values(inputs)];
+  const equation = attrs['equation'] as string;
+  const tensors = Object.values(inputs);
   const [given = '', output] = equation.replaceAll(' ', '').split('->');
   const terms = given.split(',').map((term) => term.split(''));
   const target = output?.split('') ?? ['?'];

@@ -128,7 +128,8 @@ function defaultCounts(input: MetricInput): Tensor {
 
 function macroCounts(input: MetricInput): Tensor {
   if (!isBinary(input)) return multiclassCounts(input);
-  const [actual, predicted] = [actualPositives(input), predictedPositives(input)];
+  const actual = actualPositives(input);
+  const predicted = predictedPositives(input);
   const counts = binaryCounts(actual, predicted, input.mask, classCount(input));
   if (classCount(input) > 1) return counts;
   // A single unit stands for two classes.
@@ -143,7 +144,8 @@ function binaryCounts(actual: Tensor, predicted: Tensor, mask: Mask, labels: num
 
 /** True, predicted and actual positives, `[classes, 3]`. */
 function multiclassCounts(input: MetricInput): Tensor {
-  const [actual, predicted] = [labelsOf(input), tf.argMax(input.prediction, -1)];
+  const actual = labelsOf(input);
+  const predicted = tf.argMax(input.prediction, -1);
   const count = (classes: Tensor, weights = tf.ones(classes.shape)) =>
     histogram(classes, masked(weights, input.mask), classCount(input));
   return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);

@@ -176,7 +176,8 @@ const rowwiseLosses: ReadonlySet<BuiltinLoss> = new Set([
 
 function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y: Tensor, scores: Tensor): Tensor {
   if (fn === 'sigmoidCrossEntropy') {
-    const [no, yes] = [given[0] ?? 1, given[1] ?? 1];
+    const no = given[0] ?? 1;
+    const yes = given[1] ?? 1;
     return tf.add(tf.mul(y, yes - no), no);
   }
   const factors = Array.from({ length: scores.shape.at(-1) as number }, (_, index) => given[index] ?? 1);

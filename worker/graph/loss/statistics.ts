@@ -69,7 +69,8 @@ function macroAverage(rows: readonly Row[], score: (row: Row) => number): number
  */
 function areaUnderRoc(histograms: Row): number | undefined {
   const positives = histograms.slice(histograms.length / 2);
-  let [negatives, wins] = [0, 0];
+  let negatives = 0;
+  let wins = 0;
   for (const [bin, count] of positives.entries()) {
     const tied = histograms[bin] as number;
     wins += count * (negatives + tied / 2);

@@ -39,7 +39,9 @@ defineArchitecture({
   build(nn, config, { sequenceLength, numLabels }) {
     const { hidden_size, max_position_embeddings: maxLength } = config;
     const input = (name: string) => nn.tf.input({ name, shape: [sequenceLength(maxLength)], dtype: 'int32' });
-    const [ids, mask, typeIds] = [input('input_ids'), input('attention_mask'), input('token_type_ids')];
+    const ids = input('input_ids');
+    const mask = input('attention_mask');
+    const typeIds = input('token_type_ids');
     const words = nn.embedding('bert.embeddings.word_embeddings', config.vocab_size, hidden_size);
     const types = nn.embedding('bert.embeddings.token_type_embeddings', config.type_vocab_size, hidden_size);
     let x = applyLayers(

@@ -114,7 +114,8 @@ function gatedDeltaNet(nn: Modules, config: z.output<typeof qwen35Config>, name:
   const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias: false });
   return (x) => {
     const qkv = applyLayers(x, linear('in_proj_qkv', 2 * numKeyHeads * keyHeadDim + valueUnits));
-    const [b, a] = [applyLayers(x, linear('in_proj_b', heads)), applyLayers(x, linear('in_proj_a', heads))];
+    const b = applyLayers(x, linear('in_proj_b', heads));
+    const a = applyLayers(x, linear('in_proj_a', heads));
     const y = applyLayers(
       nn.gatedDeltaRule(name, [qkv, b, a], { numKeyHeads, keyHeadDim, kernelSize: config.linear_conv_kernel_dim }),
       nn.rmsNorm(`${name}.norm`, { epsilon: config.rms_norm_eps }),

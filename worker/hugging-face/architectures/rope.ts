@@ -105,7 +105,8 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       const { factor, beta_fast, beta_slow, truncate, mscale, mscale_all_dim } = parameters;
       const pairWith = (turns: number) =>
         (features * Math.log(pretrained / (2 * Math.PI * turns))) / (2 * Math.log(rope_theta));
-      const [fast, slow] = [pairWith(beta_fast), pairWith(beta_slow)];
+      const fast = pairWith(beta_fast);
+      const slow = pairWith(beta_slow);
       const first = Math.max(0, truncate ? Math.floor(fast) : fast);
       const last = Math.min(features - 1, truncate ? Math.ceil(slow) : slow);
       const gain = (slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));

@@ -6,12 +6,12 @@ import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
 import type { Shard } from '../../graph/saved-model.ts';
-import type { PieceReceivers } from '../../transfer/pieces.ts';
 import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
 import type { SourceTensor } from '../../model-files/source-tensor.ts';
 import { ProgramError } from '../../program/program-error.ts';
+import type { PieceReceivers } from '../../transfer/pieces.ts';
 
 export interface InitializeRequest {
   /** The state buffer. */

@@ -34,7 +34,8 @@ export class SnapshotHolder {
 
   /** The encoded metadata of the snapshot, if it is complete, committed and finite. Call only between attempts. */
   async offer(): Promise<string | undefined> {
-    const [buffer, metadata] = [this.#buffer, this.#metadata];
+    const buffer = this.#buffer;
+    const metadata = this.#metadata;
     if (buffer === undefined || metadata?.step !== Atomics.load(buffer.step, 0)) return undefined;
     const finite = await runTasks(withoutSlots(buffer.tensors), () => ({ kind: 'allFinite' }));
     return finite.includes(false) ? undefined : encodeMetadata(metadata);

@@ -53,7 +53,8 @@ export async function restoreWithPeers(
     },
     identity,
   );
-  const [isRestored, savesNow] = [restored.state !== initial, restored.otherJob !== undefined];
+  const isRestored = restored.state !== initial;
+  const savesNow = restored.otherJob !== undefined;
   const step = isRestored ? restored.state.step : undefined;
   const result: SearchResult = { kind: 'result', step, savesNow, isFrozenStored: restored.storedFrozen !== undefined };
   await shards?.allGather('restore', JSON.stringify(result));

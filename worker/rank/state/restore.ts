@@ -183,7 +183,8 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   const { job, checkpoint } = context.config;
   const name = checkpoint.resumeFrom;
   if (name === undefined) return undefined;
-  const [directory, storage] = [checkpointDirectory(context), jobStorage(context)];
+  const directory = checkpointDirectory(context);
+  const storage = jobStorage(context);
   if (isS3(name)) return (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
   const earlier = await earlierJob(directory, { ...job, name }, storage);
   return earlier && { directory, uid: earlier.uid };

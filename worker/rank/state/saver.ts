@@ -262,7 +262,8 @@ export class Saver {
   async #take(): Promise<Progress | undefined> {
     for (;;) {
       // Dequeued together, so that a series of best models cannot starve the checkpoint.
-      const [best, next] = [this.#best, this.#next];
+      const best = this.#best;
+      const next = this.#next;
       this.#best = undefined;
       this.#next = undefined;
       if (best !== undefined) {

@@ -148,7 +148,8 @@ export async function requireSharedStorage(context: Context, member: Group['memb
 /** Rank 0 writes a random token. A rank shares its volume if it reads that token at the same path, and can write. */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
-  const [own, storage] = [checkpointDirectory(context), jobStorage(context)];
+  const own = checkpointDirectory(context);
+  const storage = jobStorage(context);
   if (isS3(own) || worldSize === processesPerWorker) return { directory: own, remoteRanks: [] };
   const attemptPath = attemptDirectory({ directory: own, jobUid: job.uid, attempt: job.attempt });
   const probe = joinLocation(attemptPath, probeName);

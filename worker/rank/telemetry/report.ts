@@ -385,7 +385,8 @@ export function withFiniteMetrics<T extends Pick<ValidationResult, 'metrics'>>(r
 }
 
 function validationsOf({ validations, stoppedEarly }: Run): Pick<WorkerReport, 'validation' | 'best' | 'stoppedEarly'> {
-  const [newest, best] = [validations.at(-1), validations.findLast(({ isBest }) => isBest)];
+  const newest = validations.at(-1);
+  const best = validations.findLast(({ isBest }) => isBest);
   const serialize = ({ step, metrics }: ValidationResult) => withFiniteMetrics({ step, metrics });
   return {
     ...(newest && { validation: serialize(newest) }),

@@ -70,7 +70,8 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
     return `parsing time ${JSON.stringify(value)} as "2006-01-02T15:04:05.000000Z07:00": exactly six digits must follow the seconds`;
   }
   const wanted = Object.hasOwn(expectedTypes, name) ? expectedTypes[name] : undefined;
-  const wrong = wanted === undefined ? undefined : mismatch(value, wanted);
+  if (wanted === undefined) return undefined;
+  const wrong = mismatch(value, wanted);
   if (wrong === undefined) return undefined;
   const goTypes: Record<string, string> = { integer: 'int32', strings: 'string' };
   const type = goTypes[wanted] ?? wanted;

@@ -27,7 +27,8 @@ export async function compileXlaAddon(
   const addonApi = path.dirname(fileURLToPath(import.meta.resolve('node-addon-api')));
   const headers = [...includeDirectories.map((name) => path.join(xla, name)), node, addonApi];
   const includes = ['-I', xlaSourceDirectory, ...headers.flatMap((directory) => ['-isystem', directory])];
-  const [unity, partial] = [`${target}.cc`, `${target}.partial`];
+  const unity = `${target}.cc`;
+  const partial = `${target}.partial`;
   await mkdir(path.dirname(target), { recursive: true });
   try {
     // A unity build parses the headers only once.

@@ -17,11 +17,9 @@ function batchNorm(
   const y = device.allocate(inputs.x.shape);
   const perChannel = Array.from({ length: 4 }, () => device.allocate(inputs.gamma.shape));
   if (!device.computes) return [y, ...perChannel];
-  const [x, target, residual] = [
-    device.floats(inputs.x),
-    device.floats(y),
-    inputs.residual && device.floats(inputs.residual),
-  ];
+  const x = device.floats(inputs.x);
+  const target = device.floats(y);
+  const residual = inputs.residual && device.floats(inputs.residual);
   const { mean, variance } = statisticsOf(x, device.floats(inputs.gamma).length);
   const moved = (average: TensorInfo, current: Float64Array) =>
     device.floats(average).map((value, c) => value - (value - current[c]!) * (1 - momentum));
@@ -29,7 +27,8 @@ function batchNorm(
   statistics.forEach((values, at) => device.floats(perChannel[at]!).set(values));
   const scale = scales(device.floats(inputs.gamma), variance, epsilon);
   const shift = Float64Array.from(device.floats(inputs.beta), (beta, c) => beta - mean[c]! * scale[c]!);
-  const [channels, isRectified] = [scale.length, activation === 'relu'];
+  const channels = scale.length;
+  const isRectified = activation === 'relu';
   for (let at = 0; at < x.length; at += channels) {
     for (let c = 0; c < channels; c++) {
       const own = x[at + c]! * scale[c]! + shift[c]!;
@@ -52,11 +51,15 @@ function batchNormGrad(
   const outputs = [inputs.x, inputs.gamma, inputs.gamma].map(({ shape }) => device.allocate(shape));
   if (!device.computes) return outputs;
   const [dx, dgamma, dbeta] = outputs.map((info) => device.floats(info)) as [Float32Array, Float32Array, Float32Array];
-  const [x, mean, variance] = [device.floats(inputs.x), device.floats(inputs.mean), device.floats(inputs.variance)];
-  const [unmasked, y] = [device.floats(inputs.dy), inputs.y && device.floats(inputs.y)];
+  const x = device.floats(inputs.x);
+  const mean = device.floats(inputs.mean);
+  const variance = device.floats(inputs.variance);
+  const unmasked = device.floats(inputs.dy);
+  const y = inputs.y && device.floats(inputs.y);
   const dy = y === undefined ? unmasked : unmasked.map((value, at) => (y[at]! > 0 ? value : 0));
   const channels = mean.length;
-  const [sum, product] = [new Float64Array(channels), new Float64Array(channels)];
+  const sum = new Float64Array(channels);
+  const product = new Float64Array(channels);
   for (let at = 0; at < x.length; at += channels) {
     for (let c = 0; c < channels; c++) {
       sum[c]! += dy[at + c]!;
@@ -80,7 +83,8 @@ function batchNormGrad(
 /** Uses two passes, because the one-pass formula loses the variance to cancellation when the mean is large. */
 function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; variance: Float64Array } {
   const rows = x.length / channels;
-  const [mean, variance] = [new Float64Array(channels), new Float64Array(channels)];
+  const mean = new Float64Array(channels);
+  const variance = new Float64Array(channels);
   for (let at = 0; at < x.length; at += channels) for (let c = 0; c < channels; c++) mean[c]! += x[at + c]!;
   for (let c = 0; c < channels; c++) mean[c]! /= rows;
   for (let at = 0; at < x.length; at += channels) {

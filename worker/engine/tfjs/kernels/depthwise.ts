@@ -6,7 +6,9 @@ export const depthwiseGradients: Kernels = {
   DepthwiseConv2dNativeBackpropFilter: (device, { x, dy }: Inputs<'x' | 'dy'>, attrs: { filterShape: number[] }) =>
     device.compute(attrs.filterShape, (target) => {
       const window = convWindow(x.shape, attrs.filterShape, attrs, true);
-      const [image, gradient, multiplier] = [device.floats(x), device.floats(dy), attrs.filterShape[3]!];
+      const image = device.floats(x);
+      const gradient = device.floats(dy);
+      const multiplier = attrs.filterShape[3]!;
       target.fill(0);
       eachTap(window, (xAt, dyAt, filterAt) => {
         for (let c = 0, k = 0; c < window.inChannels; c++)
@@ -17,7 +19,9 @@ export const depthwiseGradients: Kernels = {
     device.compute(attrs.inputShape, (target) => {
       const { dy, filter } = inputs;
       const window = convWindow(attrs.inputShape, filter.shape, attrs, true);
-      const [weights, gradient, multiplier] = [device.floats(filter), device.floats(dy), filter.shape[3]!];
+      const weights = device.floats(filter);
+      const gradient = device.floats(dy);
+      const multiplier = filter.shape[3]!;
       target.fill(0);
       eachTap(window, (xAt, dyAt, filterAt) => {
         for (let c = 0, k = 0; c < window.inChannels; c++) {

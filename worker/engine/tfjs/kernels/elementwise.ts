@@ -9,7 +9,9 @@ import type { WasmDevice } from '../wasm.ts';
  */
 export function reluGrad(device: Device, inputs: Inputs<'dy' | 'y', 'dy2'>, attrs: { limit?: number }): TensorInfo {
   return device.compute(inputs.dy.shape, (target) => {
-    const [dy, y, dy2] = [device.floats(inputs.dy), device.floats(inputs.y), inputs.dy2 && device.floats(inputs.dy2)];
+    const dy = device.floats(inputs.dy);
+    const y = device.floats(inputs.y);
+    const dy2 = inputs.dy2 && device.floats(inputs.dy2);
     const upstream = dy2 === undefined ? dy : dy.map((value, at) => value + dy2[at]!);
     const { limit = Infinity } = attrs;
     // Branch-free: activation signs are unpredictable, and a misprediction costs as much as ten multiplications.

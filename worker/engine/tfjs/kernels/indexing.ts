@@ -10,7 +10,8 @@ function gather(device: Device, { x, indices }: Inputs<'x' | 'indices'>, attrs: 
   const shapes = backend_util.segment_util.collectGatherOpShapeInfo(x, indices, axis, attrs.batchDims);
   const write = (target: HostData) => {
     const { batchSize, outerSize, dimSize, sliceSize } = shapes;
-    const [source, chosen] = [device.view(x), device.view(indices)];
+    const source = device.view(x);
+    const chosen = device.view(indices);
     const each = chosen.length / batchSize;
     for (let outer = 0; outer < batchSize * outerSize; outer++) {
       for (let at = 0; at < each; at++) {
@@ -42,7 +43,8 @@ function oneHot(device: Device, { indices }: Inputs<'indices'>, { depth, onValue
 function segmentSum(device: Device, { x, segmentIds }: Inputs<'x' | 'segmentIds'>, attrs: { numSegments: number }) {
   const sliceShape = x.shape.slice(segmentIds.shape.length);
   return device.compute([attrs.numSegments, ...sliceShape], (target) => {
-    const [source, size] = [device.floats(x), elementsOf(sliceShape)];
+    const source = device.floats(x);
+    const size = elementsOf(sliceShape);
     target.fill(0);
     for (const [i, segment] of device.view(segmentIds).entries()) {
       if (segment < 0 || segment >= attrs.numSegments) continue;
@@ -58,7 +60,8 @@ function sum(device: WasmDevice, { x }: Inputs<'x'>, attrs: { axis: number[]; ke
   if (!leading || axes.length === 0 || x.dtype !== 'float32') return device.call('Sum', { x }, attrs);
   const shape = x.shape.slice(axes.length);
   return device.compute(attrs.keepDims ? backend_util.expandShapeToKeepDim(shape, axes) : shape, (target) => {
-    const [source, sums] = [device.floats(x), new Float64Array(target.length)];
+    const source = device.floats(x);
+    const sums = new Float64Array(target.length);
     for (let at = 0; at < source.length; at += sums.length)
       for (let c = 0; c < sums.length; c++) sums[c]! += source[at + c]!;
     target.set(sums);

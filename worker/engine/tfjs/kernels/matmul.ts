@@ -55,7 +55,9 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
 
 /** The matrix of an operand that is broadcast to the row-major `position` in `batchShape`. */
 function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
-  let [index, stride, rest] = [0, 1, position];
+  let index = 0;
+  let stride = 1;
+  let rest = position;
   for (let axis = -1; axis >= 2 - shape.length; axis--) {
     const size = shape.at(axis - 2);
     index += (rest % size) * stride;

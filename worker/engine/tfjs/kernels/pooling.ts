@@ -13,7 +13,8 @@ function eachWindow(w: Window, visit: (resultAt: number, pixels: readonly number
   for (let n = 0; n < w.batchSize; n++) {
     for (let oh = 0; oh < w.outHeight; oh++) {
       for (let ow = 0; ow < w.outWidth; ow++, resultAt += w.inChannels) {
-        const [top, left] = [oh * w.strideHeight - w.padInfo.top, ow * w.strideWidth - w.padInfo.left];
+        const top = oh * w.strideHeight - w.padInfo.top;
+        const left = ow * w.strideWidth - w.padInfo.left;
         const pixels: number[] = [];
         for (let row = Math.max(top, 0); row < Math.min(top + w.filterHeight, w.inHeight); row++) {
           for (let column = Math.max(left, 0); column < Math.min(left + w.filterWidth, w.inWidth); column++)

@@ -8,7 +8,9 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 function crossEntropy(device: Device, { logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): TensorInfo {
   return device.compute([], (target) => {
     const [rows, classes] = logits.shape as [number, number];
-    const [x, weightOf, counted] = [device.floats(logits), weights(device, labels, classes), mask && device.view(mask)];
+    const x = device.floats(logits);
+    const weightOf = weights(device, labels, classes);
+    const counted = mask && device.view(mask);
     let total = 0;
     for (let at = 0; at < x.length; at += classes) {
       if (counted?.[at / classes] === 0) continue;
@@ -26,7 +28,8 @@ function crossEntropy(device: Device, { logits, labels, mask }: Inputs<'logits' 
 function crossEntropyGrad(device: Device, { dy, logits, labels }: Inputs<'dy' | 'logits' | 'labels'>): TensorInfo {
   return device.compute(logits.shape, (target) => {
     const [rows, classes] = logits.shape as [number, number];
-    const [x, weightOf] = [device.floats(logits), weights(device, labels, classes)];
+    const x = device.floats(logits);
+    const weightOf = weights(device, labels, classes);
     const scale = device.floats(dy)[0]! / rows;
     for (let at = 0; at < x.length; at += classes) {
       const logSum = logSumExp(x, at, classes);

@@ -81,14 +81,16 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     this.checkHeadDim(headDim, x[2]);
     this.headDim = headDim;
     this.isCrossAttention = context !== undefined;
-    const [outputUnits, keyUnits] = [numHeads * headDim, numKeyValueHeads * headDim];
+    const outputUnits = numHeads * headDim;
+    const keyUnits = numKeyValueHeads * headDim;
     const queryUnits = this.options.outputGate ? 2 * outputUnits : outputUnits;
     if (context === undefined) {
       const qkv = this.projection('qkv', x[2], queryUnits + 2 * keyUnits);
       this.projectInputs = (input, _context, training) =>
         tf.split(this.adapt('qkv', input, qkv(input), training), [queryUnits, keyUnits, keyUnits], 1);
     } else {
-      const [q, kv] = [this.projection('q', x[2], queryUnits), this.projection('kv', context[2], 2 * keyUnits)];
+      const q = this.projection('q', x[2], queryUnits);
+      const kv = this.projection('kv', context[2], 2 * keyUnits);
       this.projectInputs = (input, source) => [q(input), ...tf.split(kv(source), 2, 1)];
     }
     this.projectOutput = this.projection('output', outputUnits, x[2], outputInitializer);

@@ -45,7 +45,8 @@ export class LoopFences {
   }
 
   read(id: number): Tensor {
-    const [tensor, carried] = [this.#tensorOf(id), this.#carried.get(id)];
+    const tensor = this.#tensorOf(id);
+    const carried = this.#carried.get(id);
     if (carried === undefined || carried.iteration === this.#iteration) return tensor;
     return reshape(materialize(this.#tensorOf(carried.root)), tensor.shape);
   }

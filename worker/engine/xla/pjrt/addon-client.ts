@@ -139,7 +139,8 @@ export class AddonClient implements PjrtClient {
 
   between(from: number, to: number): number {
     if (this.platform === 'cuda') return attempt('timing', () => this.native.between(from, to));
-    const [startMs, endMs] = [this.#hostMarksMs[from], this.#hostMarksMs[to]];
+    const startMs = this.#hostMarksMs[from];
+    const endMs = this.#hostMarksMs[to];
     if (startMs === undefined || endMs === undefined) throw new EngineError('kernelFailed', 'unknown timing mark');
     return endMs - startMs;
   }

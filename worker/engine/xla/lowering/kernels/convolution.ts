@@ -74,7 +74,8 @@ function direct(window: Window, groups: number, precision: Precision): Algorithm
 /** If the windows tile the image, as in a patch embedding, the convolution is a matmul. */
 function patchMatMul(window: Window, precision: Precision): Algorithm {
   const { batchSize, outHeight, outWidth, outChannels, filterHeight } = window;
-  const [bands, patchRow] = [batchSize * outHeight, window.filterWidth * window.inChannels];
+  const bands = batchSize * outHeight;
+  const patchRow = window.filterWidth * window.inChannels;
   const swap = (x: Tensor, a: number, b: number) =>
     filterHeight === 1 ? x : transpose(reshape(x, [bands, a, b, patchRow]), [0, 2, 1, 3]);
   const patches = (x: Tensor) => reshape(swap(x, filterHeight, outWidth), [bands * outWidth, filterHeight * patchRow]);
@@ -94,13 +95,15 @@ const channelAlignment = 8;
 function spaceToDepth(window: Window, precision: Precision): Algorithm {
   const { batchSize, inChannels, outChannels, filterShape } = window;
   const [height, width] = spatialAxes(window);
-  const [rows, columns] = [Math.ceil(height.filter / height.stride), Math.ceil(width.filter / width.stride)];
+  const rows = Math.ceil(height.filter / height.stride);
+  const columns = Math.ceil(width.filter / width.stride);
   const depth = height.stride * width.stride * inChannels;
   const aligned = Math.ceil(depth / channelAlignment) * channelAlignment;
   /** From [n, height, width, c] to `shape`, by moving each cell of one stride into the last axis. */
   const fold = (x: Tensor, top: number, left: number, shape: Shape) => {
     const [n, h, w, c] = shape as [number, number, number, number];
-    const [bottom, right] = [h * height.stride - top - sizeOf(x, 1), w * width.stride - left - sizeOf(x, 2)];
+    const bottom = h * height.stride - top - sizeOf(x, 1);
+    const right = w * width.stride - left - sizeOf(x, 2);
     const padded = pad(convert(x, operandType(precision)), [
       [0, 0],
       [top, bottom],

@@ -47,7 +47,8 @@ const shiftRight = binary('shift_right_logical');
 
 /** See nf4.ts. `shape` is `[inputs, outputs]`, or that of a stack of experts. */
 function dequantizeNf4({ x }: Inputs<'x'>, { shape }: { shape: Shape }, { builder }: Context): Tensor {
-  const [blocks, wordsPerBlock] = [nf4Blocks(shape), nf4BlockSize / 8];
+  const blocks = nf4Blocks(shape);
+  const wordsPerBlock = nf4BlockSize / 8;
   const words = builder.op('bitcast_convert', [x], { shape: x.shape, type: 'ui32' });
   const packed = reshape(sliceAxis(words, 0, blocks, blocks * wordsPerBlock), [blocks, wordsPerBlock, 1]);
   const codes = and(shiftRight(packed, mul(builder.iota([8], 0, 'ui32'), 4)), 15);

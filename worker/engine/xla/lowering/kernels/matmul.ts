@@ -15,7 +15,8 @@ const isMuchLarger = (w: Tensor, x: Tensor) =>
 function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, context: Context): Tensor {
   const precision = attrs.isFloat32 ? 'float32' : context.precision;
   const { a, b, bias, preluActivationWeights } = inputs;
-  const [left, right] = [attrs.transposeA ? 'km' : 'mk', attrs.transposeB ? 'nk' : 'kn'];
+  const left = attrs.transposeA ? 'km' : 'mk';
+  const right = attrs.transposeB ? 'nk' : 'kn';
   const batch = broadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const shape = [...batch, sizeOf(a, attrs.transposeA ? -1 : -2), sizeOf(b, attrs.transposeB ? -2 : -1)];
   const isMatrix = (x: Tensor) => elementsOf(x.shape.slice(0, -2)) === 1;

@@ -98,7 +98,8 @@ function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean)
   const winners = materialize(convert(hasRelu ? select(compare(value, '>', 0), label, 0) : label, 'ui8'));
 
   const cellCount = ({ before, input, stride }: SpatialAxis) => Math.ceil((before + input) / stride);
-  const [rows, columns] = [cellCount(height), cellCount(width)];
+  const rows = cellCount(height);
+  const columns = cellCount(width);
   const cells = [batchSize, rows, height.stride, columns, width.stride, inChannels];
   const overlaps = (axis: SpatialAxis, position: number) =>
     range(Math.ceil(axis.filter / axis.stride)).map((shift) => ({

@@ -93,7 +93,8 @@ function broadcastArgs({ s0, s1 }: Inputs<'s0' | 's1'>): Tensor {
 
 /** The row of a matrix at a scalar `index` that is in range. */
 function rowOf({ x, index }: Inputs<'x' | 'index'>): Tensor {
-  const [shape, start] = [x.shape.with(0, 1), [index, x.builder.constant(0, 'i32')]];
+  const shape = x.shape.with(0, 1);
+  const start = [index, x.builder.constant(0, 'i32')];
   return x.builder.op('dynamic_slice', [x, ...start], { shape, type: x.type }, { slice_sizes: shape });
 }
 
@@ -118,7 +119,8 @@ function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Contex
   const isLargeVector = tensors[0].shape.length === 1 && length >= minCopiedElements;
   if (platform !== 'cpu' || !isLargeVector) return concatenate(tensors, axisOf(axis, tensors[0].shape.length));
   // Otherwise XLA turns the first update into a padding, which is as slow.
-  let [whole, offset] = [materialize(builder.constant(0, widestType(tensors), [length])), 0];
+  let whole = materialize(builder.constant(0, widestType(tensors), [length]));
+  let offset = 0;
   for (const part of tensors) {
     whole = builder.op(
       'dynamic_update_slice',

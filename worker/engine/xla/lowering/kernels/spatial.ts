@@ -18,12 +18,12 @@ export interface SpatialAxis {
 
 export function spatialAxes(window: Window): [SpatialAxis, SpatialAxis] {
   const along = (side: 'Height' | 'Width', before: number): SpatialAxis => {
-    const [input, output, filter] = [window[`in${side}`], window[`out${side}`], window[`filter${side}`]];
-    const [stride, dilation, extent] = [
-      window[`stride${side}`],
-      window[`dilation${side}`],
-      window[`effectiveFilter${side}`],
-    ];
+    const input = window[`in${side}`];
+    const output = window[`out${side}`];
+    const filter = window[`filter${side}`];
+    const stride = window[`stride${side}`];
+    const dilation = window[`dilation${side}`];
+    const extent = window[`effectiveFilter${side}`];
     const after = (output - 1) * stride + extent - input - before;
     return { input, output, filter, extent, stride, dilation, before, after };
   };

@@ -76,8 +76,10 @@ function rotate(
   const [count, height, width, channels] = image.shape as [number, number, number, number];
   const [centerX, centerY] = backend_util.getImageCenter(center, height, width);
   const grid = identityGrid(image.builder, [count, height, width]);
-  const [dx, dy] = [sub(grid.x, centerX), sub(grid.y, centerY)];
-  const [sin, cos] = [Math.sin(radians), Math.cos(radians)];
+  const dx = sub(grid.x, centerX);
+  const dy = sub(grid.y, centerY);
+  const sin = Math.sin(radians);
+  const cos = Math.cos(radians);
   const x = add(sub(mul(dx, cos), mul(dy, sin)), centerX);
   const y = add(add(mul(dx, sin), mul(dy, cos)), centerY);
   const opaque = 255;

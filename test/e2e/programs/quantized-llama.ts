@@ -5,7 +5,7 @@ const length = 8;
 const { build } = await fromPretrained(fixture('llama3'));
 
 /**
- * The job of reference.py. Most shards of its matrices are smaller than a block, three pods do not divide them, and
+ * The job of ../quantization/reference.py. Most shards are smaller than a block, three pods do not divide them, and
  * most rows of its embedding get no gradient.
  */
 export default defineTraining({
