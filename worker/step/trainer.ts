@@ -7,7 +7,7 @@ import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import { streamCount } from '../data/shards/order.ts';
 import type { DataShard, StepRange } from '../data/source.ts';
-import type { RecordedStep } from '../timeline/recorded-step.ts';
+import { type RecordedStep, recordedBuckets } from '../timeline/recorded-step.ts';
 import { Recordings } from '../timeline/recordings.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
 import { Constraints } from './constraints.ts';
@@ -245,7 +245,8 @@ function openRecordings({ training, reducer, state, rank, worldSize, post }: Run
   if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {
     graph: training.graph,
-    bucketLayers: training.buckets.filter(({ holdsCounts }) => !holdsCounts).map(({ layer }) => layer),
+    bucketLayers: training.buckets.map(({ layer }) => layer),
+    recordedIds: recordedBuckets(training.buckets).map(({ id }) => id),
     isSharded: training.sharding.kind !== 'None',
     transferOf: (bucket: number) => reducer.transferOf(bucket),
     onRecorded: (recorded: RecordedStep) => post({ kind: 'recorded', recorded }),

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { Operation } from '../communication/schedule/predict-step.ts';
-import { type AllReducePlan, collectives, type LinkConstants, phases } from '../communication/types.ts';
+import { type AllReducePlan, type Bucket, collectives, type LinkConstants, phases } from '../communication/types.ts';
 
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
@@ -40,7 +40,7 @@ export const recordedStep = z.object({
   /** One-based. */
   step: z.int().min(1),
   intervals: z.array(interval),
-  /** Indexed by bucket ID. */
+  /** In the order of the timeline's buckets. */
   buckets: z.array(reducedBucket),
 });
 export type RecordedStep = z.output<typeof recordedStep>;
@@ -84,6 +84,11 @@ export const timeline = z.object({
 });
 export type Timeline = z.output<typeof timeline>;
 
+/** Omits the buckets of counts, which are all-reduced ahead of a step, and those that only a prologue runs. */
+export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
+  return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
+}
+
 /** From the beginning of the backward pass to the end of the next forward pass. */
 export function recordedSeconds({ intervals }: RecordedStep): number {
   return (intervals.at(-1)?.endMs ?? 0) / 1000;
@@ -121,7 +126,9 @@ export function bucketLabel(timeline: Timeline, bucket: number): string {
   const { buckets, layers } = timeline;
   const { layer: first, phase } = buckets[bucket]!;
   if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
-  const later = buckets.filter((other) => other.layer > first && other.phase === phase);
+  // The gradients of a quantized step are divided between all-to-alls and reduce-scatters.
+  const sendsWeights = phase === 'all-gather';
+  const later = buckets.filter((other) => other.layer > first && (other.phase === 'all-gather') === sendsWeights);
   const next = Math.min(layers.length + 1, ...later.map(({ layer }) => layer));
   const nameOf = (layer: number) => layers[layer - 1]?.name || `layer ${layer}`;
   const names = next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;

@@ -53,7 +53,8 @@ describe('recorded steps', () => {
       between: (from: number, to: number) => to - from,
       clear: () => void (liveTimestamps = 0),
     };
-    const options = { graph, bucketLayers: [1, 2], transferOf, onRecorded, clock };
+    // No step runs the third bucket.
+    const options = { graph, bucketLayers: [1, 2, 1], recordedIds: [0, 1], transferOf, onRecorded, clock };
     recordings = new Recordings(options, 100);
   });
 

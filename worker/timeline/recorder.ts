@@ -7,6 +7,8 @@ export interface RecordedTraining {
   graph: Graph;
   /** The layer of each bucket. */
   bucketLayers: readonly number[];
+  /** The IDs of the buckets that a recorded step must await. */
+  recordedIds: readonly number[];
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
@@ -84,11 +86,11 @@ export class StepRecorder {
 
   /** Call after the next step has ended. Returns undefined if the step's gradients were not all-reduced. */
   finish(): RecordedStep | undefined {
-    const { bucketLayers, clock } = this.#options;
+    const { recordedIds, clock } = this.#options;
     const first = this.#starts.findIndex(({ kind }) => kind === 'backward');
     const between = this.#starts.findIndex(({ kind }, at) => at > first && kind === 'between');
     const next = this.#starts.findIndex(({ kind }, at) => at > between && kind === 'backward');
-    const awaited = bucketLayers.map((_, bucket) => this.#awaited.find((one) => one.bucket === bucket));
+    const awaited = recordedIds.map((bucket) => this.#awaited.find((one) => one.bucket === bucket));
     if (first < 0 || between < 0 || next < 0 || !awaited.every((one) => one !== undefined)) return undefined;
     const start = this.#starts[first]!.at;
     const msOf = (moment: number) => Math.round(1000 * clock.between(start, moment)) / 1000;

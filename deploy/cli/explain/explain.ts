@@ -37,7 +37,7 @@ export async function explain(
 /** @throws CommandError if the requested step was not recorded */
 function recordingOf(job: string, timeline: Recording['timeline'] | undefined, requested?: number): Recording {
   if (timeline === undefined) {
-    const why = 'steps are recorded from the tenth on, and only if the world size is at least 2';
+    const why = 'steps are recorded from the tenth on, with at least two ranks, and without training.maxSkippedSteps';
     throw new CommandError('BadInput', `${job} has no recorded steps: ${why}`);
   }
   const step = requested === undefined ? timeline.steps.at(-1) : timeline.steps.find((one) => one.step === requested);

@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
 import { fixture, readSafetensors } from '../../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from '../engine-env.ts';
-import { complete, outputs, programNamed } from '../outcomes.ts';
-import { type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';
+import { type Completed, complete, outputs, programNamed } from '../outcomes.ts';
+import { patience, range, type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';
 
 const xla = { env: { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' }, startupSeconds: 600, timeoutSeconds: 300 };
 const llama = { ...xla, program: programNamed('quantized-llama'), globalBatchSize: 12 };
@@ -43,6 +44,45 @@ describe('communication.quantization', function () {
       assert.ok(error < 0.01 * moved, `the weights differ by ${error}, and have moved by ${moved}`);
     });
   }
+
+  it('trains QLoRA on experts like an exact job, with validation, completions and a timeline @long', async () => {
+    const model = path.join(rig.directory, 'model');
+    cpSync(fixture('granitemoe'), model, { recursive: true });
+    cpSync(fixture('llama3/tokenizer.json'), path.join(model, 'tokenizer.json'));
+    const data = path.join(rig.directory, 'data.jsonl');
+    const rows = range(60).map((at) => JSON.stringify({ prompt: `after ${at}`, completion: ` ${at + 1}` }));
+    writeFileSync(data, rows.join('\n'));
+    const parameters = {
+      model,
+      config: { max_position_embeddings: 64 },
+      lora: { targetModules: 'all-linear' },
+      quantization: 'nf4',
+      routerAuxLossCoef: 0.1,
+      data,
+      sequenceLength: 32,
+      packing: false,
+      gradientAccumulationSteps: 2,
+      learningRate: 1e-2,
+      validationEverySteps: 8,
+      maxNewTokens: 3,
+    };
+    const job = { ...xla, ...patience, program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 4 } as const;
+    const train = (options: WorkerGroupOptions) => complete(rig, { ...job, steps: 16, sharding: 'Auto', ...options });
+    const improvementOf = ({ workers, reports }: Completed) => {
+      const initialLoss = Number(/"step":0,"metrics":\{"loss":([\d.]+)/.exec(workers[0]!.output)?.[1]);
+      return initialLoss - reports[0]!.validation!.metrics['loss']!;
+    };
+
+    const quantized = await train({ worldSize: 2, quantization: 'Int4', gradientPrecision: 'BFloat16' });
+    assert.match(outputs(quantized.workers), /cross the network in 4 bits/);
+    assert.equal(quantized.reports[0]!.completion?.prompt, 'after 0');
+    const page = readFileSync(`${rig.directory}/checkpoints/models/default/job/index.html`, 'utf8');
+    assert.ok(page.includes('all-to-all of'), 'the report has no timeline');
+
+    const exact = await train({ worldSize: 1, jobUid: 'uid-2', jobName: 'exact' });
+    const share = improvementOf(quantized) / improvementOf(exact);
+    assert.ok(Math.abs(share - 1) < 0.1, `the validation loss has fallen ${share} times as far as in exact training`);
+  });
 
   const small: WorkerGroupOptions = {
     ...xla,
@@ -102,7 +142,7 @@ describe('communication.quantization', function () {
         return exits.map(({ termination }) => termination?.class);
       };
       assert.ok((await exitsWith({})).includes('nonFinite'));
-      assert.match(rig.checkpoints().at(-1), /step-4\./);
+      assert.match(rig.checkpoints().at(-1) ?? '', /step-4\./);
     });
   }
 });

@@ -17,7 +17,7 @@ import { isCausal } from '../../hugging-face/config.ts';
 import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
-import type { RecordedStep, Timeline } from '../../timeline/recorded-step.ts';
+import { type RecordedStep, recordedBuckets, type Timeline } from '../../timeline/recorded-step.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
 /** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */
@@ -127,9 +127,9 @@ export function withPoint(run: Run, done: StepDone, loss: number | undefined): R
 /** Number of recorded steps that are kept. */
 const maxRecorded = 6;
 
-/** Omits the bucket of loss counts, which is all-reduced ahead of the step. */
+/** The plan with only the buckets that a timeline shows. */
 function gradientPlan(plan: AllReducePlan): AllReducePlan {
-  return { ...plan, buckets: plan.buckets.filter(({ holdsCounts }) => holdsCounts !== true) };
+  return { ...plan, buckets: recordedBuckets(plan.buckets) };
 }
 
 /** Adds what the measured link and the recorded steps say about the job's settings. */
