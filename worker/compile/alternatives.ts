@@ -98,20 +98,13 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   return best;
 }
 
-/** The plan like `chosen` with four bits between pods, if one can run and is worth the rounding. */
+/** The job's plan with four bits between pods, if it can run and gains enough over `chosen`. */
 export async function withInt4(planner: Planner, chosen: Candidate): Promise<Candidate | undefined> {
   const { request, target, machine } = planner;
   if (target.compiler === undefined || request.quantizedBits === 4) return undefined;
-  const { search } = planner.with({ quantizedBits: 4, sharding: 'Auto' });
-  for (const space of search.spaces) {
-    const [sharding = 'None'] = space.sharding;
-    const regathered = space.regathered.includes(chosen.strategy.regathered) ? chosen.strategy.regathered : 0;
-    const forwardSegments = Math.max(chosen.strategy.forwardSegments, space.forwardSegments[0]!);
-    const candidate = await search.estimate({ ...chosen.strategy, sharding, regathered, forwardSegments });
-    if (candidate === undefined || !canRun(candidate, machine)) continue;
-    return updateSeconds(chosen) > minQuantizationSpeedup * updateSeconds(candidate) ? candidate : undefined;
-  }
-  return undefined;
+  const candidate = await planner.with({ quantizedBits: 4, sharding: 'Auto' }).search.choose(machine.deviceBytes);
+  const isWorthIt = updateSeconds(chosen) > minQuantizationSpeedup * updateSeconds(candidate);
+  return isWorthIt && canRun(candidate, machine) ? candidate : undefined;
 }
 
 /**

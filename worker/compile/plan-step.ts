@@ -106,7 +106,7 @@ export function segmentedStep(
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = plannedSharding(captured, kind, ranks, options.quantizedBits);
   const { quantizedBits } = sharding;
-  const accumulates = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
+  const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
   const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
@@ -114,7 +114,7 @@ export function segmentedStep(
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
-  const shardingOptions = { worldSize, ranksPerPod, gradientType, quantizedBits, regathered, accumulates };
+  const shardingOptions = { worldSize, ranksPerPod, gradientType, quantizedBits, regathered, hasMicroBatches };
   const step = segmentTraining(captured, {
     optimizer,
     device,

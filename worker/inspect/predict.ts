@@ -26,6 +26,7 @@ import { cudnnWorkspaceBytes } from '../compile/segments/estimate-bytes.ts';
 import { remediesOf } from '../compile/update-operations.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
+import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
@@ -413,11 +414,16 @@ export async function predictScaling(input: ScalingRequest): Promise<Scaling> {
   return {
     options: { ...options, ...machine.link },
     computeSeconds,
-    gradientBytes: parameterCount(graph) * (isCompiled && request.gradientType === 'bf16' ? 2 : 4),
+    gradientBytes: parameterCount(graph) * (isCompiled ? gradientElementBytes(request) : 4),
     gradientAccumulationSteps,
     layerOf: graph.variables.map(({ layer }) => layer),
     worlds,
   };
+}
+
+function gradientElementBytes({ quantizedBits, gradientType }: Planner['request']): number {
+  if (quantizedBits !== undefined) return quantizedElementBytes(quantizedBits);
+  return gradientType === 'bf16' ? 2 : 4;
 }
 
 async function measureStep({ planner: { request }, engine, openData }: ScalingRequest): Promise<number> {

@@ -10,7 +10,7 @@ import { restartUncounted } from '../status/end-attempt.ts';
 import { decideSize, type SizeChange } from './decide.ts';
 import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
-import { releaseStandbyPods, withStandbyPause } from './standby.ts';
+import { releaseStandbyPods, endStandbyPause } from './standby.ts';
 
 /**
  * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.
@@ -34,7 +34,7 @@ function atNextSize(observed: Observed, job: Job, plan: Plan, admitted: number |
   // Any other end comes first, unless the size has caused it.
   if ((endsAttempt || isFinished(plan.status)) && afterExclusion === undefined) return plan;
 
-  if (decision.state === 'Steady') return report(withStandbyPause(observed, plan));
+  if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const leftMs = observed.timeLeft(timer, decision.afterMs);
   if (leftMs > 0) return waking(report(plan), leftMs);

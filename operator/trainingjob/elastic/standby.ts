@@ -69,7 +69,7 @@ export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
 }
 
 /** Ends that pause when it is due. */
-export function withStandbyPause(observed: Observed, plan: Plan): Plan {
+export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
   const leftMs = observed.timeLeft('standby pause', pauseMs, Date.parse(standbyReleaseTime));

@@ -110,7 +110,7 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
 
   const parts = { outliner, updates, exchange, loss, skipsNonFinite };
   const actions = stepActions(parts, false);
-  const accumulates = sharding?.accumulates || source.variables.some(({ kind }) => kind === 'accumulated');
+  const accumulates = sharding?.hasMicroBatches || source.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? stepActions(parts, true) : undefined;
   const finiteCheck = skipsNonFinite ? checkFinite(outliner, exchange) : undefined;
   const resetLoss = options.resetsLoss ? resetLossAccumulator(outliner) : undefined;

@@ -42,7 +42,7 @@ export interface ShardingOptions {
   /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
   regathered: number;
   /** An update sums several micro-batches. */
-  accumulates: boolean;
+  hasMicroBatches: boolean;
 }
 
 /** The variables of one kind whose gradients one backward segment completes. */
@@ -88,7 +88,7 @@ export class ShardedGradients {
     for (const group of this.groups) {
       for (const { member, ...columns } of group.packing.members) this.#placeOf.set(member, { group, ...columns });
     }
-    this.#hasSums = options.accumulates ? buffers.addAccumulator(1) : undefined;
+    this.#hasSums = options.hasMicroBatches ? buffers.addAccumulator(1) : undefined;
     const isQuantized = this.groups.some(({ quantized }) => quantized !== undefined);
     this.#roundingSums = isQuantized ? buffers.addAccumulator(2) : undefined;
     this.roundingError = isQuantized ? buffers.addAccumulator(1, 'roundingError') : undefined;
@@ -99,7 +99,10 @@ export class ShardedGradients {
     return [...this.#placeOf.keys()];
   }
 
-  /** See {@link GradientExchange.send}. */
+  /**
+   * See {@link GradientExchange.send}.
+   * @param accumulates whether another micro-batch follows before the update
+   */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
@@ -152,7 +155,7 @@ export class ShardedGradients {
   }
 
   #planGroup(variables: readonly Variable[], segment: number, axes: readonly Axis[]): GradientGroup {
-    const { kind, gradientType, accumulates } = this.#options;
+    const { kind, gradientType, hasMicroBatches } = this.#options;
     const packing = layOut(variables, axes);
     const layer = Math.min(...variables.map((variable) => variable.layer));
     const parts = packing.members.map(({ member, ...columns }) => ({ variable: member.index, first: 0, ...columns }));
@@ -171,11 +174,14 @@ export class ShardedGradients {
     const perUpdate = buffers.find(({ bucket }) => bucket.region === undefined);
     const perBatch = buffers.filter((buffer) => buffer !== perUpdate);
     const total = perUpdate?.value ?? this.#buffers.addAccumulator(packing.columns);
-    const group = { packing, segment, layer, perBatch, accumulator: undefined, total, perUpdate, quantized };
-    if (!accumulates || !isTrained) return group;
-    const holdsExactSums = quantized === undefined && this.#outliner.step.typeOf(total).type === 'f32';
-    if (holdsExactSums) return { ...group, accumulator: total };
-    return { ...group, accumulator: this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) };
+    const group = { packing, segment, layer, perBatch, total, perUpdate, quantized };
+    return { ...group, accumulator: hasMicroBatches && isTrained ? this.#accumulatorOf(group) : undefined };
+  }
+
+  /** Micro-batches are summed in f32, so only a total that is rounded needs a separate accumulator. */
+  #accumulatorOf({ packing, total, perUpdate, quantized }: Omit<GradientGroup, 'accumulator'>): ValueId {
+    const isRounded = quantized !== undefined || this.#outliner.step.typeOf(total).type !== 'f32';
+    return isRounded ? this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) : total;
   }
 
   /** Undefined without quantization, and for a group of only vectors. */

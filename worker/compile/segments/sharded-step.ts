@@ -55,6 +55,8 @@ const policies = {
 /** `variable` is undefined if the weight is frozen. */
 type Weight = ShardedWeight & { variable: Variable | undefined };
 
+/** The segment that {@link firstUse} gives for a value that is not used. */
+const never = Infinity;
 const scalar = { shape: [], type: 'f32' } as const;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
@@ -72,6 +74,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   /** The squared norm of each gradient group for a global norm, and otherwise of each gradient, by variable index. */
   readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
+  /** The result of {@link receive}. The step that accumulates and the one that does not share its nodes and buckets. */
   #before: Action[][] | undefined;
 
   constructor(outliner: Outliner, updates: WeightUpdates, options: ShardingOptions) {
@@ -203,8 +206,9 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const { middle, step } = this.#outliner;
     const uses = [...this.#weights].map(([value, weight]) => {
       const forward = Math.min(middle, firstUse(segments, [value]));
-      const isFreed = forward < this.#options.regathered * middle && !segments[middle]!.parameters.has(value);
-      const backward = isFreed ? firstUse(segments, [value], middle) : Infinity;
+      // A weight that the segment of the loss uses is still there when the backward pass begins.
+      const isRegathered = forward < this.#options.regathered * middle && !segments[middle]!.parameters.has(value);
+      const backward = isRegathered ? firstUse(segments, [value], middle) : never;
       const { type } = step.typeOf(value);
       // A buffer has one element type and one layout, so NF4 words and frozen weights are gathered on their own.
       return {
@@ -225,7 +229,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
       };
       const weights = members.map(({ weight }) => weight);
       const { group, gather } = this.#planForwardGather(weights, type, forward, regionIn(forward));
-      if (backward === Infinity) return [gather];
+      if (backward === never) return [gather];
       const perUse = group.perUse.map(({ axis, bucket }) =>
         this.#buffers.add(group.packing, axis, bucket, type, regionIn(backward)),
       );
@@ -251,10 +255,12 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffers = packing.axes.toReversed().map((axis) => {
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
       const holdsMasterWeights = quantizedBits !== undefined && axis.level === 'betweenPods';
+      // Only the prologue all-gathers the master weights, so a step repeats their collective 0 times.
       if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
-      return this.#buffers.add(packing, axis, bucket, type, perUpdateLevels.includes(axis.level) ? undefined : region);
+      const keepsContents = perUpdateLevels.includes(axis.level);
+      return this.#buffers.add(packing, axis, bucket, type, keepsContents ? undefined : region);
     });
-    const perUpdate = buffers.filter(({ bucket }) => bucket.region === undefined);
+    const perUpdate = buffers.filter(({ axis }) => perUpdateLevels.includes(axis.level));
     const perUse = buffers.slice(perUpdate.length);
     const group = { packing, type, layer, segment, workingCopy: perUpdate.at(-1)?.value, perUse };
     this.#forwardGroups.push(group);

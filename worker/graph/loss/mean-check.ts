@@ -34,6 +34,11 @@ const valueRanges = [
 const shortLength = 4;
 const maxElementsPerSample = 2 ** 20;
 const relativeTolerance = 1e-4;
+/** A term that is summed over the batch grows with it, so a large batch reveals one that has a small coefficient. */
+const largeSplit = [128, 128];
+const maxElementsForLargeSplit = shortLength ** 3;
+
+const sumOf = (values: readonly number[]) => values.reduce((sum, value) => sum + value, 0);
 
 /**
  * Returns why the loss cannot be computed from parts of a batch, or undefined if it can.
@@ -41,17 +46,14 @@ const relativeTolerance = 1e-4;
  * @param smallestRun the fewest samples with which the job calls the loss
  */
 export function whyNoMean(loss: CustomLoss, like: LossArguments, smallestRun: number): string | undefined {
-  const firstSize = Math.min(2, smallestRun);
-  const parts = [
-    { start: 0, size: firstSize },
-    { start: firstSize, size: 3 },
-  ];
+  const smallSplit = [Math.min(2, smallestRun), 3];
   using _random = override(Math, { random: rejectRandomNumbers });
   let problem = 'its inputs are too large';
   for (const shorten of shorteningsFor(like)) {
     try {
-      const errors = valueRanges.map((range) =>
-        tf.tidy(() => splitError(loss, randomBatch(like, firstSize + 3, shorten, range), parts)),
+      const splits = elementsPerSample(like, shorten) <= maxElementsForLargeSplit ? [smallSplit, largeSplit] : [smallSplit];
+      const errors = splits.flatMap((sizes) =>
+        valueRanges.map((range) => tf.tidy(() => splitError(loss, randomBatch(like, sumOf(sizes), shorten, range), sizes))),
       );
       if (errors.some((error) => error > relativeTolerance)) return 'the loss is no mean over samples';
       if (!errors.every(Number.isNaN)) return undefined;
@@ -76,9 +78,12 @@ function shorteningsFor(like: LossArguments): Shortening[] {
   const allAxes: Shortening = (length) => Math.min(length, shortLength);
   const allButClasses: Shortening = (length) => (classes.includes(length) ? length : allAxes(length));
   const noAxis: Shortening = (length) => length;
-  const isSmall = (shorten: Shortening) =>
-    tensorsOf(like).every(({ shape }) => elementsOf(shape.slice(1).map(shorten)) <= maxElementsPerSample);
-  return [allAxes, allButClasses, noAxis].filter(isSmall);
+  return [allAxes, allButClasses, noAxis].filter((shorten) => elementsPerSample(like, shorten) <= maxElementsPerSample);
+}
+
+/** In the largest argument. */
+function elementsPerSample(like: LossArguments, shorten: Shortening): number {
+  return Math.max(...tensorsOf(like).map(({ shape }) => elementsOf(shape.slice(1).map(shorten))));
 }
 
 /** Each sample has its own scale. Otherwise their means would be alike, and hide a nonlinear function of them. */
@@ -98,13 +103,13 @@ function randomBatch(like: LossArguments, samples: number, shorten: Shortening, 
 }
 
 /** The largest relative difference between a sum or count of the batch and that of its parts. NaN if not finite. */
-function splitError(loss: CustomLoss, batch: LossArguments, parts: readonly Run[]): number {
+function splitError(loss: CustomLoss, batch: LossArguments, partSizes: readonly number[]): number {
   const totalsOf = (run: Run) =>
     loss(samplesOf(batch, run))
       .map((mean) => toRatio(mean, run.size))
       .flatMap(({ sum, count }) => [sum.dataSync()[0]!, count.dataSync()[0]!]);
-  const ofBatch = totalsOf({ start: 0, size: parts.reduce((sum, { size }) => sum + size, 0) });
-  const ofParts = parts.map(totalsOf);
+  const ofBatch = totalsOf({ start: 0, size: sumOf(partSizes) });
+  const ofParts = partSizes.map((size, at) => totalsOf({ start: sumOf(partSizes.slice(0, at)), size }));
   const errors = ofBatch.map((total, at) => {
     const added = ofParts.reduce((sum, part) => sum + part[at]!, 0);
     const magnitude = ofParts.reduce((sum, part) => sum + Math.abs(part[at]!), Math.abs(total));
