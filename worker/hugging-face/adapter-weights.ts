@@ -31,12 +31,14 @@ function parseKey(key: string): { parameter: string; part: Part } {
 /** The weights of a PEFT adapter, by the key in the base model's files of the weight that they change. */
 export class AdapterWeights {
   readonly #source: AdapterSource;
+  readonly #savedKey: (name: string) => string;
   readonly #parts = new Map<string, StreamedTensor>();
   readonly #unused: Set<StreamedTensor>;
 
   /** @param savedKey converts the name of a parameter to its key in the base model's files */
   constructor(source: AdapterSource, tensors: readonly StreamedTensor[], savedKey: (name: string) => string) {
     this.#source = source;
+    this.#savedKey = savedKey;
     this.#unused = new Set(tensors);
     for (const tensor of tensors) {
       const { parameter, part } = parseKey(tensor.name);
@@ -46,16 +48,14 @@ export class AdapterWeights {
 
   /** The stored values of a matrix of the adapter that is continued. */
   matrix({ adapts, keys, layout }: WeightMapping): StreamedTensor | undefined {
-    const { parameter, part } = parseKey(keys[0]!);
-    // The adapters of experts are named after their module, and not after their parameter.
-    return this.#take(layout === 'transposed' ? adapts! : parameter, part);
+    return layout === 'transposed' ? this.#take(adapts!, parseKey(keys[0]!).part) : this.#takeOfExperts(keys[0]!);
   }
 
   /** A stack of experts, `[experts, outputs, inputs]`, with its low-rank updates if the mapping is merged. */
   applyToExperts({ isMerged, wasQuantized, adapterKeys = [] }: WeightMapping, stored: StreamedTensor): StreamedTensor {
     if (!isMerged) return stored;
     const stack = wasQuantized ? roundedToNf4(stored) : stored;
-    const [a, b] = adapterKeys.map(parseKey).map(({ parameter, part }) => this.#take(parameter, part));
+    const [a, b] = adapterKeys.map((key) => this.#takeOfExperts(key));
     if (adapterKeys.length === 0) return stack;
     if (a === undefined || b === undefined)
       throw modelError(
@@ -123,6 +123,12 @@ export class AdapterWeights {
     const tensor = this.#parts.get(`${key} ${part}`);
     if (tensor !== undefined) this.#unused.delete(tensor);
     return tensor;
+  }
+
+  /** The adapters of experts are named after their module, and not after their parameter. */
+  #takeOfExperts(adapterKey: string): StreamedTensor | undefined {
+    const { parameter, part } = parseKey(adapterKey);
+    return this.#take(this.#savedKey(parameter), part);
   }
 
   #requireShape({ name, shape }: StreamedTensor, expected: readonly number[]): void {

@@ -131,7 +131,9 @@ export function buildModel(
   const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
   const matrices = quantizableShapes(nn.weights, model);
   const mappings = nn.weights.map((each): WeightMapping => {
-    if (each.adapts !== undefined) return { ...each, adapts: savedKey(each.adapts) };
+    // An adapter of experts refers to its stack by the weight's name, which is no key of a file.
+    if (each.adapts !== undefined)
+      return isOfExperts({ name: each.adapts }) ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
       ...each,

@@ -46,9 +46,9 @@ describe('fromPretrained', function () {
     ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; use a model of type bert, gemma3, .*defineArch/],
     [
       'llama',
-      { model_type: 'mixtral', num_local_experts: 8 },
+      { model_type: 'olmoe', num_experts: 8 },
       {},
-      /"mixtral" is not supported; .*qwen3_moe.* defineArchitecture/,
+      /"olmoe" is not supported; .*qwen3_moe.* defineArchitecture/,
     ],
     [
       'qwen3_5',

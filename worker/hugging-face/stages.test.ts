@@ -12,7 +12,7 @@ import { trainSingleRank } from '../step/testing/train-single-rank.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import type { BuildOptions } from './build-model.ts';
 import { fromPretrained, type PretrainedOptions } from './from-pretrained.ts';
-import { fixture, logitsOf, readSafetensors, relativeError, start } from './testing/fine-tune.ts';
+import { addMixtral, fixture, logitsOf, readSafetensors, relativeError, start } from './testing/fine-tune.ts';
 import { HubServer } from './testing/hub-server.ts';
 import { transformersPython } from './testing/python.ts';
 
@@ -83,6 +83,7 @@ describe('stages, against PEFT and transformers @e2e', function () {
     python.stderr!.on('data', (text) => (errors += text));
     answers = createInterface({ input: python.stdout! })[Symbol.asyncIterator]();
   });
+  before(addMixtral);
   after(() => python.kill());
   async function reference(call: string, request: object) {
     python.stdin!.write(`${JSON.stringify({ call, ...request })}\n`);
@@ -134,7 +135,7 @@ describe('stages, against PEFT and transformers @e2e', function () {
     });
   }
 
-  for (const model of ['qwen3_moe', 'qwen3_5_moe', 'glm4_moe', 'gemma4_moe']) {
+  for (const model of ['qwen3_moe', 'qwen3_5_moe', 'glm4_moe', 'gemma4_moe', 'mixtral']) {
     it(`exports all-linear for ${model}, which PEFT and the next stage load`, async () => {
       const lora = { rank: 2, targetModules: 'all-linear' } as const;
       const { ids, before, after, write } = await train(fixture(model), { lora });
@@ -230,6 +231,23 @@ describe('an adapter as the model @integration', function () {
     const { before, messages } = await train(adapter, { lora });
     assertClose(before, first.after, 'the adapter');
     assert.match(messages![0]!, /^all \d+ weights of the model come from \S+qwen3 and the adapter of /);
+  });
+
+  it("keeps the update of experts whose module has another name in the base model's files", async () => {
+    await addMixtral();
+    const { after, write } = await train(fixture('mixtral'), { lora: { rank: 2, targetModules: 'all-linear' } });
+    assertClose((await train(await write(exactMerge))).before, after, 'the merged export');
+    const ofExperts = await write();
+    assertClose((await train(ofExperts)).before, after, 'the merged adapter');
+    assertClose((await train(ofExperts, { lora: {} })).before, after, 'the continued adapter');
+  });
+
+  it('is merged, but not continued, if it has trained the routers', async () => {
+    const folder = await (await train(fixture('qwen3_moe'), { lora: {} })).write();
+    const json = { ...readJson(folder, 'adapter_config.json'), modules_to_save: ['gate'] };
+    writeFileSync(join(folder, 'adapter_config.json'), JSON.stringify(json));
+    await train(folder);
+    await assert.rejects(train(folder, { lora: {} }), /LoRA cannot train the routers/);
   });
 
   it('refuses every setting that contradicts it', async () => {

@@ -23,7 +23,7 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 }
 
 /** Whether a weight is `[experts, outputs, inputs]`. */
-export const isOfExperts = ({ name }: WeightMapping) => /\/(gate_up|down)_kernel$/.test(name);
+export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|down)_kernel$/.test(name);
 
 /** The mapping with those of its `keys` and `otherKeys` that a file uses, even if it lacks one expert. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {

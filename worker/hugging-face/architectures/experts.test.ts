@@ -260,6 +260,7 @@ describe('mixtures of experts @integration', function () {
       ['gemma4_moe', { use_bidirectional_attention: 'all' }, {}, /use_bidirectional_attention: "all"/],
       ['gemma4_moe', { num_kv_shared_layers: 1 }, {}, /num_kv_shared_layers: 1 .*no earlier layer has the same type/],
       ['gemma4_moe', { top_k_experts: null }, {}, /enable_moe_block: true .*needs num_experts, top_k_experts/],
+      ['gemma4_moe', {}, { lora: { modulesToSave: ['router'] } }, /LoRA cannot train the routers/],
       ['llama', {}, { routerAuxLossCoef: 0.01 }, /the model has no experts/],
     ];
     for (const [model, config, options, message] of refusals)

@@ -75,9 +75,14 @@ export class LoraTargets {
     this.#modulesToSave = modulesToSave;
   }
 
+  /** Whether `modulesToSave` names a module. */
+  isToBeSaved(module: string): boolean {
+    return this.#modulesToSave.some((suffix) => endsWith(module, suffix));
+  }
+
   /** Call for each module that has weights. */
   select(module: string, kind: ModuleKind): Treatment {
-    const isSaved = !cannotBeSaved.includes(kind) && this.#modulesToSave.some((suffix) => endsWith(module, suffix));
+    const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
     const targets = kind === 'experts' ? this.#expertTargets : this.#targets;
     const isAdapted = targets.some((target) => isTarget(module, kind, target));
     const unsaved = isAdapted ? 'adapted' : 'frozen';

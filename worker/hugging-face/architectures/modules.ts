@@ -208,6 +208,8 @@ export class Modules {
     } = this.#options;
     const map = (weight: string, key: string, more: Partial<WeightMapping> = {}) =>
       this.weights.push({ name: `${name}/${weight}`, keys: [key], layout: 'same', role: 'backbone', ...more });
+    if (lora?.isToBeSaved(router))
+      lora.refuse('LoRA cannot train the routers; remove them from modulesToSave, or remove lora to train all weights');
     map('router', `${router}.${routerKey}`, { otherKeys: [] });
     if (options.useSelectionBias) map('selection_bias', `${router}.e_score_correction_bias`);
     if (options.useExpertScale) map('expert_scale', `${router}.per_expert_scale`);
