@@ -200,11 +200,16 @@ describe('a tiny checkpoint on two sharded pods that are killed once @long', fun
           steps: 3,
           sharding,
         };
-        const killed = rig.start({ ...job, everySteps: 1, env: { ...env, HANGS_AT_STEP: '3' } });
-        await killed[0]!.waitForOutput(/wrote \S+step-\d+/);
-        for (const worker of killed) worker.signal('SIGKILL');
-        await Promise.all(killed.map(({ ended }) => ended));
-        const { workers } = await complete(rig, { ...job, env, attempt: 2 });
+        let attempt = 1;
+        // A checkpoint is postponed while the initial state is still being read, and this attempt reaches no later one.
+        for (let hasSaved = false; !hasSaved; attempt++) {
+          const killed = rig.start({ ...job, attempt, everySteps: 1, env: { ...env, HANGS_AT_STEP: '3' } });
+          await killed[0]!.waitForOutput(/wrote \S+step-\d+|skipped the checkpoint/);
+          for (const worker of killed) worker.signal('SIGKILL');
+          await Promise.all(killed.map(({ ended }) => ended));
+          hasSaved = rig.checkpoints().length > 0;
+        }
+        const { workers } = await complete(rig, { ...job, env, attempt });
         assert.match(outputs(workers), /from step [12] to 3/);
         const shards = globSync(`${rig.directory}/checkpoints/uid-1/*/step-*3.shard-*`);
         assert.equal(shards.length, 2);
