@@ -10,7 +10,7 @@ import { restartUncounted } from '../status/end-attempt.ts';
 import { decideSize, type SizeChange } from './decide.ts';
 import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
-import { releaseStandbyPods, endStandbyPause } from './standby.ts';
+import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
 /**
  * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.

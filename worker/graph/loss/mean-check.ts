@@ -51,9 +51,12 @@ export function whyNoMean(loss: CustomLoss, like: LossArguments, smallestRun: nu
   let problem = 'its inputs are too large';
   for (const shorten of shorteningsFor(like)) {
     try {
-      const splits = elementsPerSample(like, shorten) <= maxElementsForLargeSplit ? [smallSplit, largeSplit] : [smallSplit];
+      const splits =
+        elementsPerSample(like, shorten) <= maxElementsForLargeSplit ? [smallSplit, largeSplit] : [smallSplit];
       const errors = splits.flatMap((sizes) =>
-        valueRanges.map((range) => tf.tidy(() => splitError(loss, randomBatch(like, sumOf(sizes), shorten, range), sizes))),
+        valueRanges.map((range) =>
+          tf.tidy(() => splitError(loss, randomBatch(like, sumOf(sizes), shorten, range), sizes)),
+        ),
       );
       if (errors.some((error) => error > relativeTolerance)) return 'the loss is no mean over samples';
       if (!errors.every(Number.isNaN)) return undefined;

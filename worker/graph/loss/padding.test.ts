@@ -73,7 +73,8 @@ describe('a global batch that the ranks do not divide', () => {
     'a sum divided by a constant': (tf, y, p) => tf.div(tf.sum(tf.squaredDifference(y, p)), 8),
     'a sum with a constant count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: 3 }),
     'a sum that is zero for small values': (tf, _, p) => tf.sum(tf.relu(tf.sub(tf.abs(p), 2))),
-    'a mean plus a small sum': (tf, y, p) => tf.add(tf.mean(tf.squaredDifference(y, p)), tf.mul(1e-5, tf.sum(tf.square(p)))),
+    'a mean plus a small sum': (tf, y, p) =>
+      tf.add(tf.mean(tf.squaredDifference(y, p)), tf.mul(1e-5, tf.sum(tf.square(p)))),
     'a maximum': (tf, y, p) => tf.max(tf.squaredDifference(y, p)),
     'a softmax over the batch': (tf, y, p) => tf.mean(tf.mul(y, tf.transpose(tf.logSoftmax(tf.transpose(p))))),
     'over all pairs': (tf, y, p) => tf.mean(tf.square(tf.sub(p, tf.reshape(y, [1, -1])))),
