@@ -48,10 +48,12 @@ export function ignoredSettings(
     checkpoint,
     communication,
     device,
+    pods,
   }: {
     checkpoint: { ttlSecondsAfterDeleted?: number | undefined };
-    communication: { algorithm: string };
+    communication: { algorithm: string; quantization?: string | undefined };
     device: string;
+    pods: number;
   },
   variableNames: readonly string[],
 ): string | undefined {
@@ -62,6 +64,8 @@ export function ignoredSettings(
   }
   if (device === 'gpu' && communication.algorithm !== 'Auto')
     messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
+  if (communication.quantization !== undefined && pods === 1)
+    messages.push('communication.quantization has no effect with one pod, whose ranks exchange float32 gradients');
   if (variableNames.includes('HAYATE_NCCL_COLLECTIVES'))
     messages.push("HAYATE_NCCL_COLLECTIVES has no effect, since GPUs always use NCCL's collectives; unset it");
   return messages.join('. ') || undefined;

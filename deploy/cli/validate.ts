@@ -67,9 +67,9 @@ async function reducedSizeWarnings(
   if (minReplicas === replicas) return [];
   const sizes = Array.from({ length: replicas - minReplicas }, (_, at) => minReplicas + at);
   const paddingAt = (size: number) => splitBatch(training.globalBatchSize, size * processesPerWorker).paddingSamples;
-  const mostPadded = sizes.reduce((most, size) => (paddingAt(size) > paddingAt(most) ? size : most));
+  const maxPaddingSize = sizes.reduce((max, size) => (paddingAt(size) > paddingAt(max) ? size : max));
   const warnings: string[] = [];
-  for (const size of new Set([minReplicas, mostPadded])) {
+  for (const size of new Set([minReplicas, maxPaddingSize])) {
     const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas: size } };
     const resized = { ...job, object: { ...job.object, spec } };
     const tried = await dryRunJob(resized, configuration, { checksInputs: true }, signal);
@@ -93,7 +93,7 @@ function removedSettings({ object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const variables = spec.workers.template?.spec?.containers?.flatMap(({ env = [] }) => env) ?? [];
   const message = ignoredSettings(
-    { ...spec, device: deviceOf(spec.workers) },
+    { ...spec, device: deviceOf(spec.workers), pods: spec.workers.replicas },
     variables.map(({ name }) => name),
   );
   return message === undefined ? [] : [message];

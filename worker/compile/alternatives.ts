@@ -26,8 +26,8 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   if (target.compiler === undefined || sharding === 'None') return undefined;
   const { ranksPerPod, deviceBytes: budgetBytes } = machine;
   const smallest = (await search.smallest()).strategy;
-  const mostSharded = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
-  const kind = sharding === 'Auto' ? mostSharded : sharding;
+  const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
+  const kind = sharding === 'Auto' ? maxSharding : sharding;
   // The segments of a deep model are short already.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =

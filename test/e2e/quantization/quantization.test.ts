@@ -135,13 +135,12 @@ describe('communication.quantization', function () {
     ['gradient', { fault: { rank: 1, step: 7, kind: 'infinity' } }],
   ] as const) {
     it(`stops all pods, and saves no later checkpoint, if one rank's ${cause} is not finite @long`, async () => {
-      const exitsWith = async (options: WorkerGroupOptions) => {
-        const workers = rig.start({ ...withNaN, parameters, ...options });
-        const exits = await Promise.all(workers.map(({ ended }) => ended));
-        assert.ok(!exits.some(({ code }) => code === 0), outputs(workers));
-        return exits.map(({ termination }) => termination?.class);
-      };
-      assert.ok((await exitsWith({})).includes('nonFinite'));
+      // The failure would interrupt the write of step 4, so an earlier attempt saves it.
+      await complete(rig, { ...withNaN, parameters: {}, steps: 4 });
+      const workers = rig.start({ ...withNaN, parameters, attempt: 2 });
+      const exits = await Promise.all(workers.map(({ ended }) => ended));
+      assert.ok(!exits.some(({ code }) => code === 0), outputs(workers));
+      assert.ok(exits.some(({ termination }) => termination?.class === 'nonFinite'));
       assert.match(rig.checkpoints().at(-1) ?? '', /step-4\./);
     });
   }

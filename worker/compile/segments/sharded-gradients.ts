@@ -149,9 +149,9 @@ export class ShardedGradients {
     const type = { shape: [length], type: 'f32' } as const;
     if (quantized === undefined)
       return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
-    const contributions = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
+    const podGradients = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
     // The sum is in the order of the pods.
-    return contributions.reduce((a, b) => copies.call('Add', { a, b }, type));
+    return podGradients.reduce((a, b) => copies.call('Add', { a, b }, type));
   }
 
   #planGroup(variables: readonly Variable[], segment: number, axes: readonly Axis[]): GradientGroup {
