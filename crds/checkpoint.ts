@@ -56,13 +56,6 @@ const fields = z.object({
     .describe(
       `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at ${volumePath}. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.`,
     ),
-  ttlSecondsAfterDeleted: z
-    .int32()
-    .min(0)
-    .optional()
-    .describe(
-      'Deprecated: has no effect, and will be rejected by the next minor version. Checkpoints outlive their job; delete them yourself, or with a lifecycle rule of the bucket.',
-    ),
   resumeFrom: z
     .string()
     .max(4096)

@@ -42,26 +42,18 @@ export function knownReason(reason: string): WarningReason {
   return Object.hasOwn(warningConditions, reason) ? (reason as WarningReason) : 'UnknownWarning';
 }
 
-/** Describes the settings of 0.2 that a job has and that no longer have an effect, or returns undefined. */
+interface JobSettings {
+  communication: { algorithm: string; quantization?: string | undefined };
+  device: string;
+  pods: number;
+}
+
+/** Describes the settings and environment variables of a job that have no effect. Undefined if there are none. */
 export function ignoredSettings(
-  {
-    checkpoint,
-    communication,
-    device,
-    pods,
-  }: {
-    checkpoint: { ttlSecondsAfterDeleted?: number | undefined };
-    communication: { algorithm: string; quantization?: string | undefined };
-    device: string;
-    pods: number;
-  },
+  { communication, device, pods }: JobSettings,
   variableNames: readonly string[],
 ): string | undefined {
   const messages: string[] = [];
-  if (checkpoint.ttlSecondsAfterDeleted !== undefined) {
-    const advice = 'remove it, and delete old checkpoints yourself or with a lifecycle rule of the bucket';
-    messages.push(`checkpoint.ttlSecondsAfterDeleted has no effect; ${advice}`);
-  }
   if (device === 'gpu' && communication.algorithm !== 'Auto')
     messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
   if (communication.quantization !== undefined && pods === 1)

@@ -70,8 +70,6 @@ export const workerConfig = z.strictObject({
   /** After losing a peer, wait up to `startupSeconds` for its replacement instead of exiting. */
   rejoin: z.boolean().optional(),
   replacement: replacement.optional(),
-  /** Unused. Operators of 0.2 send it. */
-  namespaceJobs: z.unknown().optional(),
   /** For rank 0: how far earlier attempts got according to the job's status, so that it notices lost progress. */
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */

@@ -44,7 +44,7 @@ export async function validate(
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
-      warnings.push(...clusterWarnings(job), ...removedSettings(job));
+      warnings.push(...clusterWarnings(job), ...settingsWithoutEffect(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
@@ -89,7 +89,7 @@ function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   return problem === undefined ? [] : [`a cluster rejects this job unless its jobDefaults provide storage: ${problem}`];
 }
 
-function removedSettings({ object }: Manifest): string[] {
+function settingsWithoutEffect({ object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const variables = spec.workers.template?.spec?.containers?.flatMap(({ env = [] }) => env) ?? [];
   const message = ignoredSettings(

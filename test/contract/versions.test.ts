@@ -46,8 +46,7 @@ describe('version skew between operator and worker', () => {
     });
 
     it(`keeps every config field of worker ${minor} in operator ${version}`, () => {
-      // Without the optional namespaceJobs, a worker of 0.2 keeps the checkpoints of deleted jobs.
-      const { version: _, namespaceJobs: _jobs, ...known } = read(minor, 'worker-config.json');
+      const { version: _, ...known } = read(minor, 'worker-config.json');
       assert.partialDeepStrictEqual(documentFor(read(minor, 'job.json')), known);
     });
 

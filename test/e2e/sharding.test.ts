@@ -28,7 +28,8 @@ describe('sharded workers @native', function () {
   /** Four ranks on two workers, and then two workers that resume. */
   async function train(first: Sharding, second: Sharding): Promise<Float32Array> {
     const rig = newRig();
-    const job = { globalBatchSize: 8, env };
+    // A sharded step has other segments, so XLA would fuse other kernels, which changes the last bit.
+    const job = { globalBatchSize: 8, env: { ...env, XLA_FLAGS: '--xla_disable_hlo_passes=fusion' } };
     await complete(rig, { ...job, sharding: first, worldSize: 4, processesPerWorker: 2, steps: 6 });
     const { workers } = await complete(rig, { ...job, sharding: second, worldSize: 2, steps: 12, attempt: 2 });
     assert.match(outputs(workers), /from step 6 /);
@@ -37,10 +38,9 @@ describe('sharded workers @native', function () {
   }
 
   it('end with the weights of unsharded workers, with two ranks per worker and then at another world size', async () => {
-    const full = await train('Full', 'Optimizer');
-    assert.deepEqual(await train('Hybrid', 'Optimizer'), full);
-    // A sharded step has more segments, so XLA fuses other kernels, which changes the last bit.
-    assert.ok(relativeError(full, await train('None', 'None')) < 1e-6);
+    const expected = await train('None', 'None');
+    assert.deepEqual(await train('Full', 'Optimizer'), expected);
+    assert.deepEqual(await train('Hybrid', 'Optimizer'), expected);
   });
 
   it('resume from the checkpoints of version 0.2', async () => {

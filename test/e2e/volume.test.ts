@@ -56,11 +56,11 @@ describe('persistence across pods and jobs @e2e', function () {
     );
   });
 
-  it('keeps the checkpoints of a deleted job and warns that its TTL has no effect', async () => {
-    const passing = await train('passing', { ttlSecondsAfterDeleted: 0 });
+  it('keeps the checkpoints of a deleted job, and warns of a setting that has no effect', async () => {
+    const passing = await train('passing', {}, { communication: { quantization: 'Int8' } });
     const warning = (await jobOf(cluster, 'passing')).status?.conditions?.find(({ type }) => type === 'WorkerWarning');
     assert.equal(warning?.reason, 'SettingIgnored');
-    assert.match(warning.message, /^checkpoint\.ttlSecondsAfterDeleted has no effect; remove it/);
+    assert.match(warning.message, /^communication\.quantization has no effect with one pod/);
     // A manifest written for Kubernetes. A local cluster persists checkpoints without the claim.
     const staying = await train('staying', { volumeClaimName: 'data' });
     const { conditions = [] } = (await jobOf(cluster, 'staying')).status ?? {};

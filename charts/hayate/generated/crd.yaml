@@ -584,12 +584,6 @@ versions:
                     description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at /volume. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                  ttlSecondsAfterDeleted:
-                    type: integer
-                    description: "Deprecated: has no effect, and will be rejected by the next minor version. Checkpoints outlive their job; delete them yourself, or with a lifecycle rule of the bucket."
-                    minimum: 0
-                    maximum: 2147483647
-                    format: int32
                   resumeFrom:
                     type: string
                     description: "An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint."

@@ -9,8 +9,8 @@ import { nodeBinaries } from '../binaries.ts';
 import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
 
-/** The commit of the previous minor version, 0.2. */
-const previous = '3bddfcc8a132d9cb2e4cea61df7094aabc6f7ea8';
+/** The commit of the previous minor version, 0.3. */
+const previous = 'c46e2a48a308115440cc87b3a9537cfe112cf5da';
 const root = path.resolve(import.meta.dirname, '../../..');
 
 describe('an upgrade from the previous minor version @long @linux', () => {

@@ -55,7 +55,8 @@ for (const [name, image] of Object.entries(images)) {
   const spec = {
     workers: { replicas: 2, template: { spec: { containers: [{ name: 'worker', image }] } } },
     training: { program: { configMap: { name: 'programs' }, module: 'paced.js' }, globalBatchSize: 8, steps },
-    checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints' },
+    // The new CRD prunes ttlSecondsAfterDeleted from the stored jobs, which must not restart them.
+    checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints', ttlSecondsAfterDeleted: 3600 },
   };
   await createJob({ client }, mnistJob(name, spec));
 }

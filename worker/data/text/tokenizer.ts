@@ -115,7 +115,10 @@ class WordCache<Value> extends Map<string, Value> {
   }
 }
 
-/** The library spends half of its time on converting the same words to bytes, and on reordering its LRU cache. */
+/**
+ * Replaces the library's LRU cache, and caches its conversion of words to bytes. Without this patch, SmolLM2's tokenizer
+ * took 7.5 CPU seconds instead of 2.6 for 5 MB of English text.
+ */
 function cacheWords({ pre_tokenizer: root, model }: HuggingFaceTokenizer): void {
   if (model.cache !== undefined) model.cache = new WordCache();
   for (const step of root?.tokenizers ?? [root]) {
