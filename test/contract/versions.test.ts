@@ -5,6 +5,7 @@ import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { compatibilityWith, version } from '@hayate/crds/version.ts';
 import { configVariable, parseWorkerConfig, terminationMessage } from '@hayate/crds/worker-config.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
+import { atCurrentSize } from '@hayate/operator/trainingjob/desired/size.ts';
 import { parseReport } from '@hayate/operator/trainingjob/status/progress.ts';
 import { beginRun, workerReport } from '@hayate/worker/rank/telemetry/report.ts';
 import { terminationText } from '@hayate/worker/rank/termination.ts';
@@ -23,7 +24,7 @@ const read = (minor: string, name: string) =>
 /** The config that the current operator passes to rank 0 for this spec. */
 function documentFor(spec: object): Record<string, unknown> {
   const job = { name: 'net', namespace: 'team', uid: 'job-1', generation: 1, spec: trainingJobSpec.parse(spec) };
-  const [worker] = desiredPod(job, 0, 3, 'image').spec.containers;
+  const [worker] = desiredPod(atCurrentSize(job, {}), 0, 3, 'image').spec.containers;
   const text = worker?.env?.find(({ name }) => name === configVariable)?.value;
   return JSON.parse(text ?? '{}') as Record<string, unknown>;
 }

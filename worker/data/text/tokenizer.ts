@@ -116,8 +116,8 @@ class WordCache<Value> extends Map<string, Value> {
 }
 
 /**
- * Replaces the library's LRU cache, and caches its conversion of words to bytes. Without this patch, SmolLM2's tokenizer
- * took 7.5 CPU seconds instead of 2.6 for 5 MB of English text.
+ * Replaces the library's LRU cache, and caches its conversion of words to bytes. Without this patch, SmolLM2's
+ * tokenizer took 7.5 CPU seconds instead of 2.6 for 5 MB of English text.
  */
 function cacheWords({ pre_tokenizer: root, model }: HuggingFaceTokenizer): void {
   if (model.cache !== undefined) model.cache = new WordCache();
