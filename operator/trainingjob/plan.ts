@@ -7,7 +7,7 @@ import type { Job } from './desired/labels.ts';
 import { isShrinking, withElasticSize } from './elastic/resize.ts';
 import { withoutStaleStandbyPods, withStandbyPods } from './elastic/standby.ts';
 import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
-import { withOutcomeKept } from './kueue/finalizer.ts';
+import { withOutcomeFinalizer } from './kueue/finalizer.ts';
 import { newlyAdmittedPods } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
@@ -33,7 +33,7 @@ import { withGoodput, workerWarningEvents } from './status/status.ts';
  * failure cause, restart count or attempt number.
  */
 export function planJob(observed: Observed, settings: PlanSettings): Plan {
-  return withoutStaleStandbyPods(observed, withOutcomeKept(observed, planSpec(observed, settings)));
+  return withoutStaleStandbyPods(observed, withOutcomeFinalizer(observed, planSpec(observed, settings)));
 }
 
 function planSpec(observed: Observed, settings: PlanSettings): Plan {

@@ -17,8 +17,9 @@ import { isMember } from '../status/status.ts';
 import type { SizeFacts } from './decide.ts';
 
 const maxPatienceMs = 60_000;
-/** The times within which earlier growths and disruptions, respectively, damp the next resize. */
+/** Each growth within this time prolongs the delay before the next one. */
 const growthWindowMs = 3 * 3_600_000;
+/** Each disruption within this time shortens the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
 
 /** @param admitted see {@link SizeFacts.admitted} */
@@ -27,7 +28,8 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
   const { replicas, minReplicas = replicas } = job.spec.workers;
   const { resizes = [], excluded } = status.elastic ?? {};
   const isWithin = (windowMs: number, time: string) => nowMs - Date.parse(time) < windowMs;
-  const growths = resizes.filter(({ from, to }) => to >= from);
+  // A growth that got none of its workers is recorded with equal sizes, such as 3 → 3.
+  const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
   const readyMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
   // A partially scheduled job releases its nodes after this time, so it has to shrink before.
@@ -37,17 +39,17 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
     sizes: usableSizes(minReplicas, job.maxReplicas ?? replicas, excluded),
     admitted,
     placed: placedWorkers(observed, replicas),
-    spare: canGrow(status) ? spareWorkers(observed, job) : 0,
+    spare: canGrow(status) ? roomForMoreWorkers(observed, job) : 0,
     patienceMs: Math.min(maxPatienceMs, holdMs / 2),
     holdMs,
     startupMs: readyMs - Date.parse(status.attemptStartTime ?? '') || 0,
-    recentGrowths: growths.filter(({ time }) => isWithin(growthWindowMs, time)).length,
+    recentGrowths: attemptedGrowths.filter(({ time }) => isWithin(growthWindowMs, time)).length,
     recentDisruptions: disruptions.filter(({ time }) => isWithin(disruptionWindowMs, time)).length,
   };
 }
 
 /** Whether Kueue manages the job, admitted or not. */
-export function isQueued(status: TrainingJobStatus): boolean {
+export function usesKueue(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'Admitted') !== undefined;
 }
 
@@ -56,7 +58,7 @@ export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
-/** Undefined unless each of the other workers is unschedulable, or refused by a ResourceQuota. */
+/** How many workers have a node, if all others are unschedulable or refused by a ResourceQuota. Else undefined. */
 function placedWorkers({ status, pods, nodes, nowMs }: Observed, size: number): number | undefined {
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
   const isLost = (pod: Pod) => isOnLostNode(pod) || lossOf(nodes, pod.spec.nodeName) !== undefined;
@@ -98,10 +100,12 @@ export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
-function spareWorkers(observed: Observed, job: Job): number {
+/** How many workers the job may try to add. Without Kueue, each standby pod that runs has proven room for one. */
+function roomForMoreWorkers(observed: Observed, job: Job): number {
   const { status, standby, nodes } = observed;
-  // A queued job may have no pod beyond its admission. It asks for its full size, and Kueue answers with what is free.
-  if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? (job.maxReplicas ?? 0) : 0;
+  // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
+  const enoughForFullSize = job.maxReplicas ?? 0;
+  if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? enoughForFullSize : 0;
   const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOf(nodes, pod.spec.nodeName);
   return standby.filter(holdsNode).length;
 }

@@ -5,7 +5,7 @@ import { withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
-import { hasEphemeralCheckpoints, isQueued, nodeCapacityOf } from './facts.ts';
+import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
@@ -15,7 +15,7 @@ export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan
   if (elastic === undefined) return plan;
   const fullSize = fullSizeOf(job);
   const isReduced = elastic.replicas < fullSize;
-  const watchesNodes = isReduced && (isQueued(observed.status) || elastic.standbyReleaseTime !== undefined);
+  const watchesNodes = isReduced && (usesKueue(observed.status) || elastic.standbyReleaseTime !== undefined);
   const capacity = watchesNodes ? nodeCapacityOf(observed) : undefined;
   const lowest = capacity === undefined ? {} : { nodeCapacity: Math.min(capacity, elastic.nodeCapacity ?? capacity) };
   const status = {
@@ -53,7 +53,7 @@ function growthOutlook(observed: Observed, planned: TrainingJobStatus): string {
   const seesNodes = observed.nodes !== undefined;
   if (hasEphemeralCheckpoints(planned))
     return 'does not grow, because its checkpoints would be lost with its pods; set checkpoint.volumeClaimName';
-  if (isQueued(observed.status)) {
+  if (usesKueue(observed.status)) {
     const when = seesNodes
       ? 'when a node is added, but not when quota becomes free'
       : 'only at its next admission, because the operator may not list nodes';

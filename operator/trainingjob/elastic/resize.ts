@@ -12,29 +12,35 @@ import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
+/** The limit of the CRD for the message of a resize. */
+const maxMessageLength = 1024;
+
 /**
  * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.
  * @param admitted the number of pods in an admission of Kueue that the job has not used yet
  */
 export function withElasticSize(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
   const isElastic = job.maxReplicas !== undefined && !job.spec.suspend;
-  const next = isElastic ? atNextSize(observed, job, plan, admitted) : atFullSize(observed, job, plan);
+  const next = isElastic ? withSizeDecision(observed, job, plan, admitted) : withFullSizeRestored(observed, job, plan);
   return isFinished(next.status) ? withFinalSize(observed, job, next) : next;
 }
 
-function atNextSize(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
+/** Resizes the job once the delay of {@link decideSize} is over. Until then, `plan` applies. */
+function withSizeDecision(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
   const report = (next: Plan) => withSizeReported(observed, job, next);
-  const afterExclusion = withNewExclusion(observed, job, plan);
+  const afterExclusion = observedWithNewExclusion(observed, job, plan);
   const current = afterExclusion ?? observed;
   const decision = decideSize(sizeFacts(current, job, admitted));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
   // A job that would release its pods, because it cannot get them all, continues on them instead.
-  if (endsAttempt && hasGivenUp(plan.status) && decision.state === 'Short')
-    return report(resize(current, job, decision));
-  // Any other end comes first, unless the size has caused it.
-  if ((endsAttempt || isFinished(plan.status)) && afterExclusion === undefined) return plan;
+  const releasesPods = endsAttempt && hasGivenUp(plan.status);
+  if (releasesPods && decision.state === 'Short') return report(resize(current, job, decision));
+  // Any other end of the attempt or the job takes precedence over a resize, unless the size has caused it.
+  const hasFailedForSize = afterExclusion !== undefined;
+  if ((endsAttempt || isFinished(plan.status)) && !hasFailedForSize) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
+  // The name includes the size, so that the delay starts again when the target changes.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const leftMs = observed.timeLeft(timer, decision.afterMs);
   if (leftMs > 0) return waking(report(plan), leftMs);
@@ -48,7 +54,7 @@ export function isShrinking(observed: Observed): boolean {
 }
 
 /** A suspension forgets the size and the excluded ones, since the spec may change. */
-function atFullSize(observed: Observed, job: Job, plan: Plan): Plan {
+function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined || isFinished(plan.status)) return plan;
   const from = elastic.replicas;
@@ -62,7 +68,7 @@ function atFullSize(observed: Observed, job: Job, plan: Plan): Plan {
  * If `plan` reacts to a failure that a reduced size has caused, returns the state in which that size is excluded. The
  * failure is then recorded, but not counted.
  */
-function withNewExclusion(observed: Observed, job: Job, { status: planned }: Plan): Observed | undefined {
+function observedWithNewExclusion(observed: Observed, job: Job, { status: planned }: Plan): Observed | undefined {
   const { status } = observed;
   const { replicas } = job.spec.workers;
   const { failures = [] } = planned;
@@ -81,8 +87,13 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const { status, nowMs } = observed;
   const losesSteps = hasEphemeralCheckpoints(status) && (status.progress?.step ?? 0) > 0;
   const cause = causeOf(state, status);
-  const reasons = losesSteps ? `${stepsLost}; ${cause}` : cause;
-  const resizes = recorded(status, { time: timestamp(nowMs), from: job.spec.workers.replicas, to, message: reasons });
+  const reasons = losesSteps ? `${stepsLostWarning}; ${cause}` : cause;
+  const resizes = resizesWith(status, {
+    time: timestamp(nowMs),
+    from: job.spec.workers.replicas,
+    to,
+    message: reasons,
+  });
   const { excluded } = status.elastic ?? {};
   const elastic: ElasticStatus = { replicas: to, resizes, ...(excluded && { excluded }) };
 
@@ -91,11 +102,12 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const events = [eventOf(state === 'Excluded' ? 'SizeExcluded' : 'Resized', message)];
   if (isBetweenAttempts(status)) return { actions: [], status: { ...status, elastic }, events };
   const ended = restartUncounted(observed, job, 'Resized', message).status;
+  // The counts of restarts stay as they were. Only the time of the next attempt is new.
   const restarts = { counted: 0, ...status.restarts, nextTime: ended.restarts!.nextTime! };
   return { actions: [], status: { ...ended, restarts, elastic }, events };
 }
 
-const stepsLost =
+const stepsLostWarning =
   'training starts again from step 0, because the checkpoints were in the pod of rank 0 (set checkpoint.volumeClaimName)';
 
 function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string {
@@ -117,12 +129,12 @@ function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string 
  * Adds an entry to the job's resizes. A growth after which the job has not trained is corrected instead, so that the
  * list shows no size that the job never had: 3 → 4 and 4 → 3 become 3 → 3.
  */
-function recorded(status: TrainingJobStatus, entry: Resize): Resize[] {
+function resizesWith(status: TrainingJobStatus, entry: Resize): Resize[] {
   const resizes = status.elastic?.resizes ?? [];
   const [latest, ...earlier] = resizes;
   const isCorrection = latest !== undefined && latest.to > latest.from && !hasTrainedSince(status, latest.time);
   const from = isCorrection ? latest.from : entry.from;
-  const added = { ...entry, from, message: entry.message.slice(0, 1024) };
+  const added = { ...entry, from, message: entry.message.slice(0, maxMessageLength) };
   return [added, ...(isCorrection ? earlier : resizes)].slice(0, maxElasticEntries);
 }
 

@@ -15,7 +15,7 @@ import { lossOf } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
-import { canGrow, hasNewNodes, isFinishing, isQueued } from './facts.ts';
+import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 /** A standby pod that has failed is replaced after this time, since its node may reject the next one too. */
@@ -68,7 +68,7 @@ export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic }, events: [...plan.events, normal('StandbyReleased', message)] };
 }
 
-/** Ends that pause when it is due. */
+/** Ends the pause of {@link releaseStandbyPods} when it is due. */
 export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
@@ -77,18 +77,18 @@ export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic } };
 }
 
-/** A queued job may have no pod beyond its admission. */
+/** Kueue allows no pod beyond a job's admission. */
 function wantsStandbyPods({ status }: Observed, { spec, maxReplicas }: Job): boolean {
   const isPaused = status.elastic?.standbyReleaseTime !== undefined;
   const hasStepsLeft = !isFinished(status) && !isFinishing(status) && !spec.suspend;
-  return maxReplicas !== undefined && hasStepsLeft && !isQueued(status) && !isPaused;
+  return maxReplicas !== undefined && hasStepsLeft && !usesKueue(status) && !isPaused;
 }
 
 function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
   return nodesToAvoid(job, status, nowMs)?.names ?? [];
 }
 
-/** It keeps the job's label, on which the template's anti-affinity may rely, but has no index and no DNS name. */
+/** A standby pod keeps the job's label, on which anti-affinity may rely, but has no index and no DNS name. */
 function standbyPod(observed: Observed, job: Job, index: number, image: string): Pod {
   const attempt = observed.status.attempt ?? 0;
   const names = avoidedBy(observed, job);

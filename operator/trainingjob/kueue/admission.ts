@@ -62,8 +62,9 @@ interface Queueing {
   job: Job;
   kueue: KueueCaches;
   image: string;
-  /** The queue that the job names, and the one that it is in. */
+  /** The LocalQueue that the job asks for. */
   requested: string;
+  /** The LocalQueue that its Workload must be in. It is the old one while the job may not change its queue. */
   queue: string;
   workload: Workload | undefined;
   policy: Policy | Problem;
@@ -81,12 +82,13 @@ interface Queueing {
 export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
-  if (isFinished(plan.status)) return adding(plan, finishing(observed, job, workload));
+  if (isFinished(plan.status)) return adding(plan, finishWorkload(observed, job, workload));
   const hasPods = observed.pods.some((pod) => isAwaited(observed, job, pod, false));
-  const requested = queueOf(observed, job, kueue, workload, hasPods);
+  const requested = requestedQueueOf(observed, job, kueue, workload, hasPods);
   if (requested === undefined) return withoutQueue(observed, plan, workload);
 
-  const queue = workload && !mayMove(observed, job, kueue, workload, requested) ? workload.spec.queueName : requested;
+  const keepsQueue = workload !== undefined && !mayChangeQueue(observed, job, kueue, workload, requested);
+  const queue = keepsQueue ? workload.spec.queueName : requested;
   const avoided = nodesWithRecurringFaults(status, nowMs);
   const outdated = workload && outdatedBecause(workload, job, queue);
   const policy = policyOf(job, kueue);
@@ -99,15 +101,15 @@ export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
   const problem = admissionProblem(queueing);
   if (problem === undefined) return run(queueing, workload!, plan);
-  const deferred = workload && afterFailedReplacement(observed, job, workload);
-  return deferred ?? adding(wait(queueing, problem), workloadActions(queueing));
+  const allowingAvoidedNodes = workload && afterFailedReplacement(observed, job, workload);
+  return allowingAvoidedNodes ?? adding(wait(queueing, problem), workloadActions(queueing));
 }
 
 /**
  * Frees the quota of a finished job once its pods have freed their GPUs. The outcome must be stored first. Otherwise a
  * crash would leave an unfinished job with a finished Workload.
  */
-function finishing(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
+function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
   const { status, pods, nowMs } = observed;
   if (workload === undefined || !isFinished(status)) return [];
   const holdsGpus = pods.some((pod) => !hasEnded(pod) && isAwaited(observed, job, pod, false));
@@ -131,7 +133,7 @@ export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   // Pods that have ended by themselves keep their outcome for when the job is reconciled again.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
-  if (isFinished(status)) return adding({ ...plan, ...removal }, finishing(observed, job, workload));
+  if (isFinished(status)) return adding({ ...plan, ...removal }, finishWorkload(observed, job, workload));
   const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, job, pod, false));
   const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
   const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
@@ -139,7 +141,13 @@ export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
 }
 
 /** The LocalQueue that the job asks for. Undefined if it runs without Kueue. */
-function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Workload | undefined, hasPods: boolean) {
+function requestedQueueOf(
+  observed: Observed,
+  job: Job,
+  kueue: KueueCaches,
+  workload: Workload | undefined,
+  hasPods: boolean,
+): string | undefined {
   const { queueName } = job.spec.scheduling ?? {};
   const label = kueueLabel(job, 'queue-name');
   // The job's own label takes precedence over the administrator's default.
@@ -157,16 +165,28 @@ function queueOf(observed: Observed, job: Job, kueue: KueueCaches, workload: Wor
 
   // A job that started before the default queue was created keeps its pods.
   if (hasPods && admitted === undefined) return undefined;
-  const hasDefaultQueue = kueue.localQueues.store.get(`${job.namespace}/${defaultQueue}`) !== undefined;
-  return hasDefaultQueue ? defaultQueue : undefined;
+  return queueExists(kueue, job, defaultQueue) ? defaultQueue : undefined;
+}
+
+function queueExists({ localQueues }: KueueCaches, job: Job, name: string): boolean {
+  return localQueues.store.get(`${job.namespace}/${name}`) !== undefined;
 }
 
 /** A job that has started changes its queue only through a suspension, a waiting one only to an existing queue. */
-function mayMove({ status }: Observed, job: Job, kueue: KueueCaches, workload: Workload, queue: string): boolean {
+function mayChangeQueue(
+  { status }: Observed,
+  job: Job,
+  kueue: KueueCaches,
+  workload: Workload,
+  requested: string,
+): boolean {
   if (job.spec.suspend || isOnHold(workload)) return true;
-  if (hasQuota(workload)) return trueCondition(workload, 'Evicted')?.reason === 'Stopped';
-  const exists = (name: string) => kueue.localQueues.store.get(`${job.namespace}/${name}`) !== undefined;
-  return !exists(workload.spec.queueName) || (exists(queue) && !isTrue(status, 'Restarting'));
+  const isEvictedForHold = trueCondition(workload, 'Evicted')?.reason === 'Stopped';
+  if (hasQuota(workload)) return isEvictedForHold;
+  // A Workload would never be admitted from a queue that does not exist.
+  if (!queueExists(kueue, job, workload.spec.queueName)) return true;
+  const hasStarted = isTrue(status, 'Restarting');
+  return !hasStarted && queueExists(kueue, job, requested);
 }
 
 /** Removes what remains of a job's former queue. */
@@ -230,7 +250,7 @@ function describeEviction({ reason, message }: WorkloadCondition): string {
 
 function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | undefined {
   if ('reason' in policy) return policy;
-  if (kueue.localQueues.store.get(`${job.namespace}/${queue}`) !== undefined) return undefined;
+  if (queueExists(kueue, job, queue)) return undefined;
   const message = `LocalQueue ${queue} does not exist in namespace ${job.namespace}; create it, or suspend the job and correct scheduling.queueName`;
   return { reason: 'QueueNotFound', message };
 }
@@ -252,7 +272,7 @@ function pendingCause(queueing: Queueing, workload: Workload): string {
   return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
 }
 
-/** Names a label of the job that has not reached the Workload. */
+/** A remark on a change to the job's queue or labels that has not reached the Workload, or an empty string. */
 function policyNote({ workload, policy, requested, queue }: Queueing): string {
   if (requested !== queue)
     return `; the change to the queue ${requested} has no effect yet: check that it exists, and suspend and resume the job`;
@@ -285,7 +305,8 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
  * as soon as each runs a container.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
-  if (isTrue(status, 'Running') || isBetweenAttempts(status)) return isTrue(status, 'Running');
+  if (isTrue(status, 'Running')) return true;
+  if (isBetweenAttempts(status)) return false;
   const size = job.spec.workers.replicas;
   const hasStarted = ({ status: { initContainerStatuses = [], containerStatuses = [] } = {} }: Pod) =>
     [...initContainerStatuses, ...containerStatuses].some(({ state }) => state?.running);
@@ -303,17 +324,19 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   const { overdue, ...removal } = removePods(observed, job, pods);
   // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
   const { startTime: _, ...kept } = status;
-  const isReturned = hasGivenUp(status);
+  const returnsAdmission = hasGivenUp(status);
   const waiting = {
     ...kept,
     ...(status.attempt && { restarts: { counted: 0, nextTime: timestamp(nowMs), ...status.restarts } }),
     workers: countWorkers(observed, job),
-    ...(isReturned && { scheduling: { returnedAdmissions: (status.scheduling?.returnedAdmissions ?? 0) + 1 } }),
+    ...(returnsAdmission && { scheduling: { returnedAdmissions: (status.scheduling?.returnedAdmissions ?? 0) + 1 } }),
   };
   const next = completeStatus(observed, waiting, [
     accepted,
-    // The new reason tells the next admission from the one that the job has given up.
-    ...(isReturned ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const] : []),
+    // The reason changes to Queued, so that `hasGivenUp` does not also give back the next admission.
+    ...(returnsAdmission
+      ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const]
+      : []),
     overdue ?? { type: 'Running', status: false, ...problem },
     { type: 'Suspended', status: false, reason: 'Resumed', message: 'spec.suspend is false' },
   ]);
@@ -333,14 +356,14 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
 }
 
 /** Why Kueue must not admit the Workload yet. A hold lets other jobs pass, so a fault is no reason for one. */
-function holdOf(queueing: Queueing): string | undefined {
+function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
   const isBackingOff = backoffLeftMs(queueing) > 0;
   if (queueing.outdated !== undefined) return queueing.outdated;
   return isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined;
 }
 
-/** The operator cannot see the Workload, which is no reason to stop the workers that Kueue has admitted. */
+/** While the operator cannot see the Workload, the workers that Kueue has admitted keep running, but none is added. */
 function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan {
   const actions = plan.actions.filter(({ kind }) => kind !== 'createPod');
   const blocked = actions.length < plan.actions.length ? [{ type: 'Running', status: false, ...problem } as const] : [];
@@ -362,7 +385,7 @@ function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadSta
 /** The next write to the Workload of a job that may not run. Each one triggers another reconcile. */
 function workloadActions(queueing: Queueing): Action[] {
   const { observed, workload } = queueing;
-  const hold = holdOf(queueing);
+  const hold = holdReasonOf(queueing);
   switch (workloadStateOf(queueing)) {
     case 'Deleting':
       return [];
@@ -416,9 +439,10 @@ function updatePolicy({ workload, policy }: Queueing): Action[] | undefined {
   return spec && [patch(workload!, { spec })];
 }
 
-function withAdmitted(observed: Observed, plan: Plan, holds: boolean, { reason, message }: Problem): Plan {
+/** Sets the job's condition Admitted, with an event if its reason has changed. */
+function withAdmitted(observed: Observed, plan: Plan, isAdmitted: boolean, { reason, message }: Problem): Plan {
   const status = withConditions(plan.status, observed.identity.generation, observed.nowMs, [
-    { type: 'Admitted', status: holds, reason, message },
+    { type: 'Admitted', status: isAdmitted, reason, message },
   ]);
   const isNew = conditionOf(observed.status, 'Admitted')?.reason !== reason && !isTrue(status, 'Suspended');
   const event = (reason === 'Admitted' || reason === 'Queued' ? normal : warning)(reason, message);
@@ -433,6 +457,7 @@ function patch({ metadata: { name, resourceVersion } }: Workload, body: Patch) {
   return { kind: 'patchWorkload', name, patch: { ...body, metadata: { ...body.metadata, resourceVersion } } } as const;
 }
 
+/** @param next a patch that is sent directly after this one */
 function patchStatus(workload: Workload, status: object | undefined, next?: Patch): Action[] {
   return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status', next }];
 }

@@ -7,26 +7,31 @@ import { indexOf } from '../restart.ts';
 
 const finalizer = 'hayate.dev/outcome';
 
-const isHeld = (pod: Pod) => pod.metadata.finalizers?.includes(finalizer) === true;
+const hasFinalizer = (pod: Pod) => pod.metadata.finalizers?.includes(finalizer) === true;
 
 function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod, added: string[]) {
   return { metadata: { resourceVersion, finalizers: [...finalizers.filter((each) => each !== finalizer), ...added] } };
 }
 
 /**
- * Keeps rank 0's pod from its deletion until its outcome is stored. The job may finish within the grace period, and if
- * a restarting operator missed that, the job would queue for all its GPUs only to report its result.
+ * Adds a finalizer to rank 0's pod when `plan` deletes it gracefully, and removes it once the pod's outcome is stored
+ * or no longer awaited. The job may finish within the grace period. If a restarting operator missed that, the job
+ * would queue for all its GPUs only to report its result.
  */
-export function withOutcomeKept(observed: Observed, plan: Plan): Plan {
+export function withOutcomeFinalizer(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
-  if (!isStopping || !(isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false))))
-    return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };
-  const zero = pods.find((pod) => indexOf(pod) === 0 && /Running|Succeeded/.test(pod.status?.phase ?? ''));
-  if (zero === undefined || conditionOf(status, 'Admitted') === undefined) return plan;
+  // A plan that finishes the job has not stored that yet, so the finalizer stays until the next reconcile.
+  const isOutcomePending =
+    isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false)));
+  if (!isOutcomePending) return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };
+
+  const rank0 = pods.find((pod) => indexOf(pod) === 0 && /Running|Succeeded/.test(pod.status?.phase ?? ''));
+  const usesKueue = conditionOf(status, 'Admitted') !== undefined;
+  if (rank0 === undefined || !usesKueue) return plan;
   const actions = plan.actions.map((action) =>
-    action.kind === 'deletePod' && action.name === zero.metadata.name && action.graceSeconds === undefined
-      ? { ...action, patch: finalizersPatch(zero, [finalizer]) }
+    action.kind === 'deletePod' && action.name === rank0.metadata.name && action.graceSeconds === undefined
+      ? { ...action, patch: finalizersPatch(rank0, [finalizer]) }
       : action,
   );
   return { ...plan, actions };
@@ -34,6 +39,6 @@ export function withOutcomeKept(observed: Observed, plan: Plan): Plan {
 
 export function removeFinalizers(pods: readonly Pod[]): Action[] {
   return pods
-    .filter(isHeld)
+    .filter(hasFinalizer)
     .map((pod) => ({ kind: 'patchPod', name: pod.metadata.name, patch: finalizersPatch(pod, []) }));
 }

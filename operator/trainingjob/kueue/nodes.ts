@@ -19,7 +19,7 @@ import { cannotStart, evict, pendingRequest, replaceNode } from './workload-stat
  */
 
 /** Kueue looks for a replacement after a second, but may choose the same node, or another that the job avoids. */
-const replacementMs = 20_000;
+const searchMs = 20_000;
 /** A pinned pod may have to wait for the pods of the node's previous user to terminate. */
 const pinnedWaitMs = 30_000;
 
@@ -31,23 +31,31 @@ interface Step {
 }
 
 /** Whether the job can run where Kueue has admitted it. The design note has a table of these states. */
-type Placement =
+type PlacementState =
   | { state: 'GivenUp' | 'Outgrown' | 'Unpinned' }
   | { state: 'Replacing'; replacement: Replacement }
-  | { state: 'Moved'; pods: Pod[]; cleanup: object | undefined }
-  | { state: 'Pinned'; cleanup: object | undefined };
+  | { state: 'Moved'; pods: Pod[]; cleanup: UnhealthyNodes['cleanup'] }
+  | { state: 'Pinned'; cleanup: UnhealthyNodes['cleanup'] };
+
+/** The Workload's `status.unhealthyNodes`. */
+interface UnhealthyNodes {
+  /** The hostnames that are listed and still need a replacement. */
+  unhealthy: string[];
+  /** The patch that removes all other entries, if there are any. */
+  cleanup: object | undefined;
+}
 
 interface Replacement {
   node: string;
   /** The patch that asks Kueue for another node, if one is due. */
   request: object | undefined;
-  /** The job has asked for the replacement itself. Kueue ends its own replacements, if need be with an eviction. */
-  isTimed: boolean;
+  /** Whether the job has already asked for the replacement itself, and so has to time it out. */
+  isOwnRequest: boolean;
 }
 
 /** Adjusts `plan`, which assumes that the job can run wherever Kueue has admitted it. */
 export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
-  const placement = placementOf(observed, job, workload);
+  const placement = placementStateOf(observed, job, workload);
   const waiting = withoutNextAttempt(observed, plan);
   switch (placement.state) {
     case 'GivenUp':
@@ -67,7 +75,8 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   }
 }
 
-function placementOf(observed: Observed, job: Job, workload: Workload): Placement {
+/** The first state that applies. */
+function placementStateOf(observed: Observed, job: Job, workload: Workload): PlacementState {
   const { status, pods, nowMs } = observed;
   if (hasGivenUp(status)) return { state: 'GivenUp' };
   if (hasOutgrown(observed, job, workload)) return { state: 'Outgrown' };
@@ -76,27 +85,38 @@ function placementOf(observed: Observed, job: Job, workload: Workload): Placemen
 
   const toLeave = hostnamesToLeave(observed, job, assigned);
   const listed = (workload.status?.unhealthyNodes ?? []).map(({ name }) => name);
-  const avoidedNodes = nodesToAvoid(job, status, nowMs)?.names ?? [];
-  // An avoided node is on the list at the job's own request, and any other at that of Kueue's node controller.
-  const isWithdrawn = (hostname: string) =>
-    avoidedNodes.includes(nodeNameOf(observed, hostname)) && !toLeave.includes(hostname);
-  const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
-  // Kueue uses server-side apply, which does not remove the entries of other writers.
-  const hasStaleEntries = unhealthy.length < listed.length;
-  const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
+  const { unhealthy, cleanup } = withoutStaleEntries(observed, job, listed, { assigned, toLeave });
 
   // Kueue replaces one node at a time.
   const hostname = unhealthy[0] ?? toLeave[0];
   if (hostname !== undefined && isBetweenAttempts(status)) {
     const request = unhealthy.includes(hostname) ? cleanup : replaceNode(workload, hostname, nowMs);
-    const isTimed = listed.length > 0 && toLeave.includes(hostname);
-    return { state: 'Replacing', replacement: { node: nodeNameOf(observed, hostname), request, isTimed } };
+    const isOwnRequest = listed.length > 0 && toLeave.includes(hostname);
+    return { state: 'Replacing', replacement: { node: nodeNameOf(observed, hostname), request, isOwnRequest } };
   }
 
   const isOutsideAssignment = (pod: Pod) => pinnedHostname(pod) !== '' && !assigned.includes(pinnedHostname(pod));
   const moved = pods.filter((pod) => isActive(pod) && isOutsideAssignment(pod));
   if (moved.length > 0 && unhealthy.length === 0) return { state: 'Moved', pods: moved, cleanup };
   return { state: 'Pinned', cleanup };
+}
+
+/** An entry is stale once its node is no longer assigned, or the job no longer asks to leave it. */
+function withoutStaleEntries(
+  observed: Observed,
+  job: Job,
+  listed: readonly string[],
+  { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
+): UnhealthyNodes {
+  const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
+  // An avoided node is on the list at the job's own request, and any other at that of Kueue's node controller.
+  const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
+  const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
+  const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
+  // Kueue uses server-side apply, which does not remove the entries of other writers.
+  const hasStaleEntries = unhealthy.length < listed.length;
+  const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
+  return { unhealthy, cleanup };
 }
 
 /** The assigned nodes that the next attempt must not use. A running attempt stays where it is. */
@@ -123,27 +143,32 @@ function awaitReplacement(
   job: Job,
   workload: Workload,
   waiting: Plan,
-  { node, request, isTimed }: Replacement,
+  { node, request, isOwnRequest }: Replacement,
 ): Step {
   const { status, nowMs } = observed;
   const note = `; Kueue is replacing node ${node}`;
-  const leftMs = replacementLeftMs(observed, job, workload, isTimed);
+  const leftMs = isOwnRequest ? ownRequestLeftMs(observed, job, workload) : recheckAfterMs(job, workload);
   if (leftMs > 0) return { plan: waking(waiting, leftMs), update: request, note };
   const hasRecurringFaults = nodesWithRecurringFaults(status, nowMs).includes(node);
   if (!hasRecurringFaults) return { plan: allowAvoidedNodes(observed, job, [node]) };
   return { plan: waiting, update: evict(workload, 'NodeFailures', `node ${node} was not replaced`, nowMs), note };
 }
 
-/** Kueue has `limits.startupSeconds` to answer a request, and {@link replacementMs} to choose another node. */
-function replacementLeftMs({ timeLeft }: Observed, job: Job, workload: Workload, isTimed: boolean): number {
-  const answerMs = job.spec.limits.startupSeconds * 1000;
+const answerTimeoutMs = (job: Job) => job.spec.limits.startupSeconds * 1000;
+
+/** Kueue has `limits.startupSeconds` to answer a request, and {@link searchMs} to choose another node. */
+function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload): number {
   const unanswered = pendingRequest(workload);
-  if (!isTimed) return unanswered === undefined ? replacementMs : answerMs;
   // The search begins with the first answer, so that an outage of Kueue does not use up its time.
-  if (unanswered === 'first') return timeLeft('answer', answerMs);
-  // The timer of the search keeps running during further requests.
-  const searchLeftMs = timeLeft('replacement', replacementMs);
-  return unanswered === 'further' ? timeLeft('answer', answerMs) : searchLeftMs;
+  if (unanswered === 'first') return timeLeft('answer', answerTimeoutMs(job));
+  // `timeLeft` forgets a timer that a reconcile does not read, so this one is read during further requests too.
+  const searchLeftMs = timeLeft('replacement', searchMs);
+  return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
+}
+
+/** No timer runs before the job's request is stored. Kueue ends its own replacements, if need be with an eviction. */
+function recheckAfterMs(job: Job, workload: Workload): number {
+  return pendingRequest(workload) === undefined ? searchMs : answerTimeoutMs(job);
 }
 
 /** If Kueue has evicted the job for lack of a replacement, the next admission may include the avoided nodes. */
@@ -153,8 +178,8 @@ export function afterFailedReplacement(observed: Observed, job: Job, workload: W
   const { names = [], required } = nodesToAvoid(job, status, nowMs) ?? {};
   const recurring = nodesWithRecurringFaults(status, nowMs);
   const assigned = (assignedHostnames(workload) ?? []).map((hostname) => nodeNameOf(observed, hostname));
-  const needed = names.filter((node) => assigned.includes(node) && !recurring.includes(node));
-  return required && needed.length > 0 ? allowAvoidedNodes(observed, job, needed) : undefined;
+  const usableAgain = names.filter((node) => assigned.includes(node) && !recurring.includes(node));
+  return required && usableAgain.length > 0 ? allowAvoidedNodes(observed, job, usableAgain) : undefined;
 }
 
 /** Does not start the next attempt, whose nodes are about to change. */
@@ -173,7 +198,7 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const isOverdue = hasGivenUp(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
-  const waitMs = Math.min(pinnedWaitMs, job.spec.limits.startupSeconds * 500);
+  const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
   // Kueue frees the nodes of a deleted job at once, but its pods may use their grace period for a checkpoint.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
