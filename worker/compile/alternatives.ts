@@ -76,16 +76,18 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   const { gradientAccumulationSteps: steps = 1 } = planner.traces.optimizer;
   let best: FewerPods | undefined;
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
-    const factor = worldSize / (pods * ranksPerPod);
+    const stepsFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
     // Each further step computes at least half as long as the first, which also runs the optimizer.
-    if (!Number.isInteger(factor) || (factor * chosen.computeSeconds) / 2 > secondsToBeat) continue;
-    const gradientAccumulationSteps = factor * steps;
+    const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
+    if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
+    const gradientAccumulationSteps = stepsFactor * steps;
     const other = planner.with({
       ranks: { worldSize: pods * ranksPerPod, ranksPerPod },
       gradientAccumulationSteps,
     });
-    if (updateSeconds(await other.search.choose(Infinity)) > secondsToBeat) continue;
+    const fastest = await other.search.choose(Infinity);
+    if (updateSeconds(fastest) > secondsToBeat) continue;
     const candidate = await other.search.choose(deviceBytes);
     if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
       best = {
@@ -114,6 +116,7 @@ export async function withInt4(planner: Planner, chosen: Candidate): Promise<Can
 export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
   const { machine, target } = planner;
   const { deviceBytes: budgetBytes } = machine;
+  // A candidate within the budget can only have been refused for its storage.
   if (best.deviceBytes <= budgetBytes) {
     const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
     return `${problem}; ${sharedStorageAdvice}`;
@@ -131,9 +134,11 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
     if (canRun(automatic, machine)) remedies.push({ advice: 'set memory.sharding: Auto', savedBytes: Infinity });
   }
   if (request.quantizedBits !== undefined) {
-    const exact = await planner.with({ sharding: 'Auto', quantizedBits: undefined }).search.choose(machine.deviceBytes);
+    const unquantized = await planner
+      .with({ sharding: 'Auto', quantizedBits: undefined })
+      .search.choose(machine.deviceBytes);
     const advice = 'remove communication.quantization, which needs float32 weights in each pod';
-    if (canRun(exact, machine)) remedies.push({ advice, savedBytes: Infinity });
+    if (canRun(unquantized, machine)) remedies.push({ advice, savedBytes: Infinity });
   }
   const ranks = (await fewestRanks(planner)) ?? 0;
   if (ranks > machine.worldSize) {
@@ -147,7 +152,10 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
 const nf4Bytes = 0.57;
 
 /** The changes to the program that apply to it, each with about the most that it can save. */
-function modelRemedies({ request, target, traces, machine, obstacle }: Planner, smallest: Candidate): Remedy[] {
+function modelRemedies(
+  { request, target, traces, machine, microBatchObstacle }: Planner,
+  smallest: Candidate,
+): Remedy[] {
   const { graph, described } = traces.training;
   const { strategy, residentBytes, deviceBytes } = smallest;
   const { precision } = target.compiler?.settings ?? {};
@@ -179,7 +187,7 @@ function modelRemedies({ request, target, traces, machine, obstacle }: Planner, 
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
   const samples = request.batchSize / strategy.microBatches;
   if (samples > 1) {
-    const why = obstacle === undefined ? '' : ` (no micro-batches, because ${obstacle})`;
+    const why = microBatchObstacle === undefined ? '' : ` (no micro-batches, because ${microBatchObstacle})`;
     remedies.push({ advice: `lower the batch size per rank${why}`, savedBytes: activationBytes * (1 - 1 / samples) });
   }
   return remedies.map(({ advice, savedBytes }) => ({

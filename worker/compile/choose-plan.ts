@@ -47,7 +47,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     if (stored !== undefined) {
       const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
       plan = { ...choice, ...(await compile(choice.strategy)), isStored: true };
-      // Another version of XLA may need more memory.
+      // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) return plan;
       plan = undefined;
     }
@@ -56,7 +56,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     plan = { ...found.choice, ...found.plan };
     return plan;
   } finally {
-    // Only now, so that each attempt reuses the executables that it has in common with earlier ones.
+    // Executables are unloaded only now, so that each candidate reuses those that it shares with earlier ones.
     const kept = new Set(plan ? computationsOf(plan.graph, plan.evaluation?.graph) : []);
     target.compiler?.unload(compiled.difference(kept));
   }
@@ -74,9 +74,9 @@ async function searchAndCompile(
 
   // An estimate that exceeds only the budget may be too high. But autotuning a step that exceeds the whole GPU could
   // itself run out of memory.
-  const first = await search.choose(budgetBytes);
-  if (!canRun(first, { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) }))
-    throw await refusal(first, true);
+  const estimated = await search.choose(budgetBytes);
+  const wholeDevice = { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) };
+  if (!canRun(estimated, wholeDevice)) throw await refusal(estimated, true);
   const { chosen, ...plan } = await fitBudget(search, budgetBytes, compile);
   const verified = { ...chosen, deviceBytes: plan.peakBytes, residentBytes: plan.plan.baseBytes };
   if (!canRun(verified, machine)) throw await refusal(verified, isEstimate);

@@ -78,8 +78,8 @@ export class Estimator {
   async #samplesOf(strategy: Strategy): Promise<Samples | undefined> {
     const { repeats } = this.#builder.traces.training.graph;
     const depths = repeats && shallowDepths(repeats, strategy.forwardSegments);
-    const folds = depths?.every(({ periods }) => this.#builder.canFold(periods));
-    const parts = folds
+    const canExtrapolate = depths?.every(({ periods }) => this.#builder.canFold(periods));
+    const parts = canExtrapolate
       ? uniformStrategies(strategy).flatMap((uniform) =>
           depths!.map(({ periods, weight }) => ({ ...uniform, periods, weight: weight * uniform.weight })),
         )
@@ -95,6 +95,7 @@ export class Estimator {
     return samples;
   }
 
+  /** @param periods how many of the model's repeated groups of layers to build. Undefined builds the whole model. */
   async #build(strategy: Strategy, periods: number | undefined): Promise<Sample | undefined> {
     const { target, machine, traces } = this.#builder;
     const step = await this.#builder.orderStep(strategy, periods);
@@ -102,9 +103,9 @@ export class Estimator {
     const { graph, recomputation } = step;
     const nodeBytes = estimatedBytes(target)(graph);
     const { plan } = step.plan(() => nodeBytes);
-    const depth = periods === undefined ? 1 : periods / traces.training.graph.repeats!.count;
+    const shareOfDepth = periods === undefined ? 1 : periods / traces.training.graph.repeats!.count;
     const peaks =
-      periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, depth * strategy.forwardSegments);
+      periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, shareOfDepth * strategy.forwardSegments);
     peaks.set('step', plan.peak.bytes);
     peaks.set('validation', plan.baseBytes + this.#validationBytesOf(strategy, step, periods));
     const planned = { ...step, graph: withWholeFeeds(graph, strategy.microBatches), device: machine.device };
@@ -150,18 +151,19 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
  * segments as the whole model. Undefined if they would be no less work.
  */
 function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
-  const stride = blocksPerSegment(repeats, forwardSegments);
-  let step = 1;
-  while ((step * repeats.blocks) % stride !== 0) step += 1;
+  const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
+  // A cycle is the smallest number of periods that fills whole segments.
+  let cycle = 1;
+  while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
   // The first segment is not typical, so there must be a second.
-  let fewer = repeats.count % step;
-  while (fewer * repeats.blocks < 2 * stride) fewer += step;
-  const more = fewer + step;
+  let fewer = repeats.count % cycle;
+  while (fewer * repeats.blocks < 2 * segmentBlocks) fewer += cycle;
+  const more = fewer + cycle;
   if (fewer + more >= repeats.count) return undefined;
-  const weight = (repeats.count - fewer) / step;
+  const missingCycles = (repeats.count - fewer) / cycle;
   return [
-    { periods: fewer, weight: 1 - weight },
-    { periods: more, weight },
+    { periods: fewer, weight: 1 - missingCycles },
+    { periods: more, weight: missingCycles },
   ];
 }
 
@@ -186,7 +188,8 @@ function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => numbe
   const segmentLayers = (blocksPerSegment(repeats, forwardSegments) * repeats.period) / repeats.blocks;
   const phaseOf = ({ role, layer }: Node) => {
     if (layer < repeats.firstLayer) return `${role} ${layer}`;
-    return layer < repeats.firstLayer + segmentLayers ? undefined : `${role} ${layer - graph.layerCount}`;
+    const isInFirstRepeatedSegment = layer < repeats.firstLayer + segmentLayers;
+    return isInFirstRepeatedSegment ? undefined : `${role} ${layer - graph.layerCount}`;
   };
   const peaks = new Map<string, number>();
   for (const { events, liveBytes } of [plan.steady, plan.accumulating?.steady ?? plan.steady]) {

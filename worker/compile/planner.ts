@@ -28,7 +28,7 @@ export class Planner {
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
   /** Why micro-batches are ruled out, if they are. */
-  readonly obstacle: string | undefined;
+  readonly microBatchObstacle: string | undefined;
 
   /** Throws for any error in the program's model, loss, metrics or optimizer. */
   static async trace(given: PlanRequest, target: PlanTarget): Promise<Planner> {
@@ -52,9 +52,9 @@ export class Planner {
     this.machine = machineOf(request, device === 'gpu' ? (target.gpu ?? defaultGpu) : undefined, precision);
     this.builder = new PlanBuilder(request, target, traces, this.machine);
     this.estimator = new Estimator(this.builder);
-    this.obstacle = obstacleOf(request, traces);
+    this.microBatchObstacle = microBatchObstacleOf(request, traces);
     const { training, optimizer } = traces;
-    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.obstacle === undefined };
+    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.microBatchObstacle === undefined };
     const options = shardingOptions(request, model, target);
     this.search = new ShardingSearch(options, (strategy) => this.estimator.estimate(strategy), this.machine);
   }
@@ -62,13 +62,16 @@ export class Planner {
   /** The planner of the same program and batch per rank with other options, or for a target that traces alike. */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
-    const ranks = options.ranks && { singleRank: options.ranks.worldSize === 1 };
+    const impliedByRanks = options.ranks && { singleRank: options.ranks.worldSize === 1 };
     const optimizer = { ...this.traces.optimizer, ...(gradientAccumulationSteps && { gradientAccumulationSteps }) };
-    return new Planner({ ...this.request, ...options, ...ranks }, target, { ...this.traces, optimizer });
+    return new Planner({ ...this.request, ...options, ...impliedByRanks }, target, { ...this.traces, optimizer });
   }
 }
 
-function obstacleOf({ program, maxSkippedSteps, batchSize }: PlanRequest, { training }: Traces): string | undefined {
+function microBatchObstacleOf(
+  { program, maxSkippedSteps, batchSize }: PlanRequest,
+  { training }: Traces,
+): string | undefined {
   if (maxSkippedSteps) return 'training.maxSkippedSteps is set';
   if (needsExample(program.loss)) return 'a custom loss may not be a mean over samples';
   return microBatchObstacle(training.graph, batchSize);

@@ -28,8 +28,8 @@ export class ShardingSearch {
 
   /** Set if there is nothing to search for: no budget, and only one sharding. */
   get onlyStrategy(): Strategy | undefined {
-    const isOpen = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
-    return isOpen ? undefined : fastestStrategy(this.spaces[0]!);
+    const needsSearch = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
+    return needsSearch ? undefined : fastestStrategy(this.spaces[0]!);
   }
 
   /** The best candidate found within a budget, by {@link isBetter}, or the smallest if none is within it. */
@@ -42,7 +42,8 @@ export class ShardingSearch {
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
       // Saving memory takes time, so the search is futile if even the fastest strategy would lose.
-      if (improves({ ...fastest, deviceBytes: 0 })) {
+      const bestCase = { ...fastest, deviceBytes: 0 };
+      if (improves(bestCase)) {
         const candidate = await search.choose(budgetBytes);
         if (improves(candidate)) best = candidate;
       }
@@ -54,12 +55,14 @@ export class ShardingSearch {
 
   /** The best candidate that shards if `chosen` does not, and the reverse. Undefined if it does not fit. */
   async rivalOf({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
-    const other = this.#options.find(({ space }) => space.sharding.includes('None') !== (sharding === 'None'));
+    const isUnsharded = sharding === 'None';
+    const other = this.#options.find(({ space }) => space.sharding.includes('None') !== isUnsharded);
     if (other === undefined || other.stateBytes > budgetBytes) return undefined;
     const candidate = await other.search.choose(budgetBytes);
     return candidate.deviceBytes <= budgetBytes ? candidate : undefined;
   }
 
+  /** The candidate that needs the least device memory. */
   async smallest(): Promise<Candidate> {
     let smallest: Candidate | undefined;
     for (const { search, stateBytes } of this.#options.toReversed()) {

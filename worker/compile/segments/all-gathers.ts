@@ -33,10 +33,11 @@ export interface WeightGroup {
 
 /** How the forward pass gathers its weights. Validation repeats it. */
 export interface WeightGathers {
-  /** Each sharded weight is in one of them. */
+  /** Each sharded weight is in exactly one group. */
   groups: readonly WeightGroup[];
   /** The values of the training graph. */
   values: Graph['values'];
+  /** The number of forward segments that the training step asked for. Validation uses the same. */
   forwardSegments: number | undefined;
 }
 
@@ -75,8 +76,10 @@ interface TimedStage {
   precedence: number;
 }
 
-const beforeFirstWave = -1;
-const beforeOtherStages = -1;
+/** A {@link TimedStage.wave}: the stage runs at the start of the step, however late its weights are needed. */
+const startOfStep = -1;
+/** A {@link TimedStage.precedence} below all others, which count waves and so are at least 0. */
+const firstInWave = -1;
 
 /**
  * The actions before each of the segments 0 to `last`, and so the launch order. The all-gathers of one segment are a
@@ -105,13 +108,16 @@ export function scheduleGathers(gathers: readonly AllGather[], last: number): Ac
   return before;
 }
 
+/** The last stage runs in the all-gather's own wave, and each other stage one wave before its successor. */
 function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedStage[] {
   const collectives = stages.length - 1;
+  const hasOneLevel = collectives === 1;
   return stages.map((actions, stage) => {
     const wavesAhead = collectives - stage;
-    if (stage > 0 || !startsEarly) return { actions, wave: ownWave - wavesAhead, precedence: wavesAhead };
-    const wave = collectives === 1 ? beforeFirstWave : ownWave - wavesAhead;
-    return { actions, wave, precedence: beforeOtherStages };
+    const wave = ownWave - wavesAhead;
+    const isEarlyLaunch = startsEarly && stage === 0;
+    if (!isEarlyLaunch) return { actions, wave, precedence: wavesAhead };
+    return { actions, wave: hasOneLevel ? startOfStep : wave, precedence: firstInWave };
   });
 }
 
@@ -142,15 +148,16 @@ export function gatherStages(
   return stages;
 }
 
-export function shardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
+/** This rank's shards of a group's weights, as one row. */
+export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
 
 /** The stages of one use of a group. They define those of its weights that the outliner's graph has. */
-export function useStages(outliner: Outliner, group: WeightGroup): Action[][] {
+export function stagesOfUse(outliner: Outliner, group: WeightGroup): Action[][] {
   const { packing, type, layer, workingCopy, perUse } = group;
   const rowOf = (copies: ShardCopies) =>
-    workingCopy === undefined ? shardsOf(group, copies) : copies.use(workingCopy);
+    workingCopy === undefined ? packedShardsOf(group, copies) : copies.use(workingCopy);
   const stages = gatherStages(outliner, perUse, rowOf, false);
   const copies = new ShardCopies(outliner.step);
   const gathered = copies.use(perUse.at(-1)?.value ?? workingCopy!);
@@ -186,7 +193,7 @@ export function repeatGathers(
       ...each,
       member: { ...each.member, shard: borrow(each.member.shard) },
     }));
-    const stages = useStages(outliner, {
+    const stages = stagesOfUse(outliner, {
       ...group,
       packing: { ...packing, members },
       workingCopy: workingCopy === undefined ? undefined : borrow(workingCopy),

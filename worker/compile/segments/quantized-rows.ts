@@ -5,7 +5,7 @@ import type { ShardCopies } from './sharded-buffer.ts';
 
 /** One shard of a tensor in a row. */
 interface Field {
-  /** In float32 values. */
+  /** The number of values before encoding. */
   elements: number;
   /** Vectors and constrained weights travel in float32. */
   isQuantized: boolean;
@@ -21,7 +21,7 @@ interface PlacedField extends Field {
  * member, in the format of engine/block-quantization.ts. Each shard is encoded on its own, so no block spans tensors.
  */
 export class QuantizedRows<Member> {
-  /** The length of a row. */
+  /** The length of a row, in 32-bit words. */
   readonly words: number;
   readonly #bits: QuantizedBits;
   readonly #fields = new Map<Member, PlacedField>();

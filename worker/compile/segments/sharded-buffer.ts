@@ -20,7 +20,7 @@ import type { StepValues } from './step-values.ts';
 export interface Axis {
   level: Level;
   size: number;
-  /** This rank's row. It is an input, so all ranks share their executables. */
+  /** The index of this rank's row. It is an input, so all ranks share their executables. */
   index: ValueId;
 }
 
@@ -49,7 +49,7 @@ interface Shaped {
   shape: readonly number[];
 }
 
-export function shardsOver(axes: readonly Axis[]): number {
+export function shardCountOf(axes: readonly Axis[]): number {
   return elementsOf(axes.map(({ size }) => size));
 }
 
@@ -57,7 +57,7 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
   let columns = 0;
   const members = tensors.map((member) => {
     const offset = columns;
-    const length = shardElements(elementsOf(member.shape), shardsOver(axes));
+    const length = shardElements(elementsOf(member.shape), shardCountOf(axes));
     columns += length;
     return { member, offset, length };
   });
@@ -107,7 +107,7 @@ export class ShardedBuffers {
     region?: string,
   ): ShardedBuffer {
     const innerAxes = axes.slice(axes.indexOf(axis) + 1);
-    return this.addRows(columns * shardsOver(innerAxes), axis, purpose, type, region);
+    return this.addRows(columns * shardCountOf(innerAxes), axis, purpose, type, region);
   }
 
   /** Like {@link add}, for rows of any layout. */
@@ -145,12 +145,12 @@ export class ShardCopies extends SegmentBuilder {
   /** Packs one whole tensor per member. */
   pack<Member>(packing: Packing<Member>, tensorOf: (member: Member) => LocalId): LocalId {
     const matrices = packing.members.map(({ member }) => this.#toMatrix(tensorOf(member), packing.axes));
-    return this.sideBySide(matrices, shardsOver(packing.axes), packing.columns, 'f32');
+    return this.sideBySide(matrices, shardCountOf(packing.axes), packing.columns, 'f32');
   }
 
   /** The whole tensor of each member. */
   unpack<Member extends Shaped>({ axes, members, columns }: Packing<Member>, packed: LocalId): [Member, LocalId][] {
-    const shards = shardsOver(axes);
+    const shards = shardCountOf(axes);
     const matrix = this.#reshape(packed, [shards, columns]);
     return members.map(({ member, offset, length }) => {
       const rows = this.#swapAxes(this.#slice(matrix, [0, offset], [shards, length]), axes);
@@ -186,6 +186,7 @@ export class ShardCopies extends SegmentBuilder {
 
   /** What an all-to-all has received from each rank, as matrices of one row. */
   receivedRows({ value, axis: { size } }: ShardedBuffer): LocalId[] {
+    // The first `size` rows are those that were sent.
     const matrix = this.rows(this.use(value), 2 * size);
     const rowShape = this.typeOf(matrix).shape.with(0, 1);
     return Array.from({ length: size }, (_, sender) => this.#slice(matrix, [size + sender, 0], rowShape));
@@ -206,17 +207,16 @@ export class ShardCopies extends SegmentBuilder {
 
   /** Joins the rows of matrices, pads them with zeros to `columns`, and flattens the result. */
   sideBySide(matrices: readonly LocalId[], rows: number, columns: number, type: ElementType): LocalId {
-    const unused = matrices.reduce((left, x) => left - this.typeOf(x).shape[1]!, columns);
-    const tensors = [...matrices, ...(unused > 0 ? [fill(this, [rows, unused], 0)] : [])].map((x) =>
-      this.call('Identity', { x }, { ...this.typeOf(x), type }),
-    );
+    const usedColumns = matrices.reduce((sum, x) => sum + this.typeOf(x).shape[1]!, 0);
+    const padding = usedColumns < columns ? [fill(this, [rows, columns - usedColumns], 0)] : [];
+    const tensors = [...matrices, ...padding].map((x) => this.call('Identity', { x }, { ...this.typeOf(x), type }));
     return this.call('Concat', { tensors }, { shape: [rows * columns], type }, { axis: 1 });
   }
 
   /** One row per shard, in the order of a buffer. */
   #toMatrix(tensor: LocalId, axes: readonly Axis[]): LocalId {
     const elements = elementsOf(this.typeOf(tensor).shape);
-    const shards = shardsOver(axes);
+    const shards = shardCountOf(axes);
     const shape = [shards, shardElements(elements, shards)];
     const padding = { paddings: [[0, elementsOf(shape) - elements]], constantValue: 0 };
     const matrix =

@@ -18,7 +18,7 @@ import {
 } from './sharded-buffer.ts';
 
 /*
- * The way of gradients from the backward pass to the ranks that own their shards. With two levels, the gradients of
+ * Gradients travel from the backward pass to the ranks that own their shards. With two levels, the gradients of
  * backward segment s pass through these stages, one segment apart, so that computation hides each collective:
  *
  * | after segment | the stage awaits       | and then                                                        |
@@ -51,7 +51,7 @@ interface GradientGroup {
   segment: number;
   layer: number;
   /** The reduce-scatters of every micro-batch. */
-  perBatch: readonly ShardedBuffer[];
+  perMicroBatch: readonly ShardedBuffer[];
   /** Sums their results in f32. Undefined if only the last micro-batch contributes. */
   accumulator: ValueId | undefined;
   /** Receives the total. It may be the accumulator. */
@@ -106,6 +106,7 @@ export class ShardedGradients {
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
+    // A group without an accumulator takes its values from the last micro-batch alone.
     const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
     const timed = sent.flatMap((group) => {
       const backward = segments[group.segment]!;
@@ -166,15 +167,16 @@ export class ShardedGradients {
       const isBetweenPods = axis.level === 'betweenPods';
       if (isBetweenPods && quantized !== undefined)
         return this.#buffers.addRows(quantized.words, axis, { phase: 'all-to-all', layer, parts }, 'f32');
-      const runsPerBatch = !isBetweenPods || kind === 'Full';
-      const region = runsPerBatch ? `gradients ${isTrained}` : undefined;
+      const runsPerMicroBatch = !isBetweenPods || kind === 'Full';
+      const region = runsPerMicroBatch ? `gradients ${isTrained}` : undefined;
       const type = isBetweenPods && isTrained ? gradientType : 'f32';
       return this.#buffers.add(packing, axis, { phase: 'reduce-scatter', layer, parts }, type, region);
     });
+    // Only the buffer that is sent once per update has memory of its own. The others share a region.
     const perUpdate = buffers.find(({ bucket }) => bucket.region === undefined);
-    const perBatch = buffers.filter((buffer) => buffer !== perUpdate);
+    const perMicroBatch = buffers.filter((buffer) => buffer !== perUpdate);
     const total = perUpdate?.value ?? this.#buffers.addAccumulator(packing.columns);
-    const group = { packing, segment, layer, perBatch, total, perUpdate, quantized };
+    const group = { packing, segment, layer, perMicroBatch, total, perUpdate, quantized };
     return { ...group, accumulator: hasMicroBatches && isTrained ? this.#accumulatorOf(group) : undefined };
   }
 
@@ -196,18 +198,18 @@ export class ShardedGradients {
 
   /** Each stage awaits the reduce-scatter of the previous one, and passes this rank's row on. */
   #stagesOf(group: GradientGroup, exportGradient: (variable: Variable) => ValueId, accumulates: boolean): Action[][] {
-    const { packing, layer, perBatch, perUpdate } = group;
-    return [undefined, ...perBatch].map((previous, stage) => {
+    const { packing, layer, perMicroBatch, perUpdate } = group;
+    return [undefined, ...perMicroBatch].map((previous, stage) => {
       const copies = new ShardCopies(this.#outliner.step);
-      const next = perBatch[stage];
+      const next = perMicroBatch[stage];
       const gradients = previous
         ? copies.ownRow(copies.use(previous.value), previous.axis)
         : copies.pack(packing, (variable) => copies.use(exportGradient(variable)));
       if (next === undefined) this.#storeSum(copies, group, gradients, accumulates);
       else copies.assign(next.value, gradients);
-      const started = next ?? (accumulates ? undefined : perUpdate);
+      const launched = next ?? (accumulates ? undefined : perUpdate);
       const run = this.#outliner.addNode(copies, { role: 'copy', layer });
-      return [...(previous ? wait(previous) : []), run, ...(started ? submit(started) : [])];
+      return [...(previous ? wait(previous) : []), run, ...(launched ? submit(launched) : [])];
     });
   }
 
@@ -219,13 +221,14 @@ export class ShardedGradients {
     else copies.assign(total, quantized === undefined ? sum : this.#quantize(copies, group, sum));
   }
 
-  #accumulate(copies: ShardCopies, accumulator: ValueId, x: LocalId): LocalId {
+  /** `hasSums ? gradients + accumulator : gradients`, in f32. */
+  #accumulate(copies: ShardCopies, accumulator: ValueId, gradients: LocalId): LocalId {
     const type = this.#outliner.step.typeOf(accumulator);
-    const a = copies.call('Identity', { x }, type);
-    const flag = { a: copies.use(this.#hasSums!), b: fill(copies, [1], 0) };
-    const condition = copies.call('Greater', flag, { shape: [], type: 'i1' });
-    const t = copies.call('Add', { a, b: copies.use(accumulator) }, type);
-    return copies.call('Select', { condition, t, e: a }, type);
+    const converted = copies.call('Identity', { x: gradients }, type);
+    const flagAndZero = { a: copies.use(this.#hasSums!), b: fill(copies, [1], 0) };
+    const hasSums = copies.call('Greater', flagAndZero, { shape: [], type: 'i1' });
+    const sum = copies.call('Add', { a: converted, b: copies.use(accumulator) }, type);
+    return copies.call('Select', { condition: hasSums, t: sum, e: converted }, type);
   }
 
   /** Returns the contents of the group's all-to-all. */
@@ -238,10 +241,12 @@ export class ShardedGradients {
     });
     const isFirst = group === this.groups.find(({ quantized }) => quantized !== undefined);
     this.#recordRounding(copies, isFirst ? roundingSums : [copies.use(this.#roundingSums!), ...roundingSums]);
-    // Both halves get the rows, because the all-to-all does not copy the row that this rank contributes to itself.
+    // The buffer has a half to send and a half to receive. Both get the rows, because the all-to-all does not copy the
+    // row that this rank contributes to itself.
     return copies.call('Concat', { tensors: [encoded, encoded] }, this.#outliner.step.typeOf(group.total), { axis: 0 });
   }
 
+  /** @param tensors pairs of a squared rounding error and a squared norm, which are summed */
   #recordRounding(copies: ShardCopies, tensors: readonly LocalId[]): void {
     const scalar = { shape: [1], type: 'f32' } as const;
     const sums = copies.call('AddN', { tensors }, { shape: [2], type: 'f32' });

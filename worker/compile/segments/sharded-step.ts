@@ -10,11 +10,11 @@ import {
   firstUse,
   gatherStages,
   joinStages,
+  packedShardsOf,
   type ShardedWeight,
   type Stages,
   scheduleGathers,
-  shardsOf,
-  useStages,
+  stagesOfUse,
   type WeightGathers,
   type WeightGroup,
 } from './all-gathers.ts';
@@ -29,7 +29,7 @@ import {
   ShardCopies,
   type ShardedBuffer,
   ShardedBuffers,
-  shardsOver,
+  shardCountOf,
   submit,
   wait,
 } from './sharded-buffer.ts';
@@ -55,9 +55,20 @@ const policies = {
 /** `variable` is undefined if the weight is frozen. */
 type Weight = ShardedWeight & { variable: Variable | undefined };
 
+/** The segments before which a weight is all-gathered. */
+interface WeightUse {
+  weight: Weight;
+  type: ElementType;
+  forward: number;
+  /** {@link neverUsed} unless the backward pass gathers the weight again. */
+  backward: number;
+}
+
 /** The segment that {@link firstUse} gives for a value that is not used. */
-const never = Infinity;
+const neverUsed = Infinity;
 const scalar = { shape: [], type: 'f32' } as const;
+/** Timelines attribute to the first layer what belongs to the whole model: the norms and the replicated variables. */
+const firstLayer = 1;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
   readonly isDeferred = true;
@@ -74,8 +85,8 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   /** The squared norm of each gradient group for a global norm, and otherwise of each gradient, by variable index. */
   readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
-  /** The result of {@link receive}. The step that accumulates and the one that does not share its nodes and buckets. */
-  #before: Action[][] | undefined;
+  /** Caches {@link receive}, so that the steps with and without accumulation have the same nodes and buckets. */
+  #beforeSegments: Action[][] | undefined;
 
   constructor(outliner: Outliner, updates: WeightUpdates, options: ShardingOptions) {
     const { step, source } = outliner;
@@ -90,13 +101,13 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     for (const [name, value] of outliner.sharded) {
       const { shape, type } = step.typeOf(value);
       const variable = byValue.get(value);
-      const length = shardElements(elementsOf(shape), shardsOver(this.#axesOf(variable)));
+      const length = shardElements(elementsOf(shape), shardCountOf(this.#axesOf(variable)));
       const shard = step.add({ shape: [length], type: variable ? 'f32' : type });
       this.#weights.set(value, { name, shape, layer: outliner.layerOf(value), shard, variable });
     }
     this.#gradients = new ShardedGradients(outliner, this.#buffers, this.#axes, options);
     const normCount = updates.needsGlobalNorm ? this.#gradients.groups.length : source.variables.length;
-    const norms = { layer: 1, elements: normCount, parts: [] };
+    const norms = { layer: firstLayer, elements: normCount, parts: [] };
     this.#norms = updates.needsNorms ? this.#buffers.addBucket(norms, 'f32') : undefined;
   }
 
@@ -135,12 +146,12 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   }
 
   receive(segments: readonly SegmentBuilder[]): Action[][] {
-    if (this.#before !== undefined) return this.#before;
+    if (this.#beforeSegments !== undefined) return this.#beforeSegments;
     const norms = this.#reduceNorms();
     const gathers = [...this.#updateReplicated(), ...this.#planGathers(segments)];
-    this.#before = scheduleGathers(gathers, segments.length - 1);
-    this.#before[0]!.unshift(...this.#gradients.arrivals(), ...norms);
-    return this.#before;
+    this.#beforeSegments = scheduleGathers(gathers, segments.length - 1);
+    this.#beforeSegments[0]!.unshift(...this.#gradients.arrivals(), ...norms);
+    return this.#beforeSegments;
   }
 
   #axesOf(variable: Variable | undefined): readonly Axis[] {
@@ -151,7 +162,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   /** Sums the squared norms of the gradients over all shards. */
   #reduceNorms(): Action[] {
     if (this.#norms === undefined) return [];
-    const copies = this.#open();
+    const copies = this.#newCopies();
     const gradients = this.#gradients;
     const normOf = ({ kind }: Variable, gradient: () => LocalId) =>
       kind === 'trained'
@@ -164,7 +175,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
       : this.#outliner.source.variables.map((variable) => normOf(variable, () => gradients.reduced(copies, variable)));
     const { value } = this.#norms;
     copies.assign(value, copies.call('Concat', { tensors }, this.#outliner.step.typeOf(value), { axis: 0 }));
-    return [this.#update(copies, 1), ...submit(this.#norms, true), ...wait(this.#norms, true)];
+    return [this.#addUpdateNode(copies, firstLayer), ...submit(this.#norms, true), ...wait(this.#norms, true)];
   }
 
   /** The squared norm by which a variable's gradient is clipped, if any. */
@@ -187,7 +198,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const variables = this.#gradients.variables.filter(({ value }) => !this.#weights.has(value));
     if (variables.length === 0) return [];
     const packing = layOut(variables, this.#axes);
-    const bucket = { phase: 'all-gather', layer: 1, parts: [] } as const;
+    const bucket = { phase: 'all-gather', layer: firstLayer, parts: [] } as const;
     const buffers = this.#axes.toReversed().map((axis) => this.#buffers.add(packing, axis, bucket, 'f32'));
     const newShard = (copies: ShardCopies, variable: Variable) =>
       variable.kind === 'trained'
@@ -195,49 +206,47 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
         : this.#gradients.reduced(copies, variable);
     const rowOf = (copies: ShardCopies) => copies.packShards(packing, (each) => newShard(copies, each), 'f32');
     const stages = gatherStages(this.#outliner, buffers, rowOf, true);
-    const copies = this.#open();
+    const copies = this.#newCopies();
     for (const [variable, tensor] of copies.unpack(packing, copies.use(buffers[buffers.length - 1]!.value)))
       this.#updates.assign(copies, variable, tensor, this.#options.worldSize);
-    return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[this.#update(copies, 1)]]), startsEarly: true }];
+    const assignment = this.#addUpdateNode(copies, firstLayer);
+    return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[assignment]]), startsEarly: true }];
   }
 
   /** The all-gathers of the sharded weights in both passes. Those of the forward pass begin with the update. */
   #planGathers(segments: readonly SegmentBuilder[]): AllGather[] {
-    const { middle, step } = this.#outliner;
-    const uses = [...this.#weights].map(([value, weight]) => {
-      const forward = Math.min(middle, firstUse(segments, [value]));
-      // A weight that the segment of the loss uses is still there when the backward pass begins.
-      const isRegathered = forward < this.#options.regathered * middle && !segments[middle]!.parameters.has(value);
-      const backward = isRegathered ? firstUse(segments, [value], middle) : never;
-      const { type } = step.typeOf(value);
-      // A buffer has one element type and one layout, so NF4 words and frozen weights are gathered on their own.
-      return {
-        weight,
-        forward,
-        backward,
-        type,
-        key: `${forward} ${backward} ${type} ${weight.variable === undefined}`,
-      };
-    });
-    const groups = [...Map.groupBy(uses, ({ key }) => key).values()];
-    const gathers = groups.flatMap((members): AllGather[] => {
-      const { forward, backward, type } = members[0]!;
-      // Groups that travel at the same time cannot share memory.
-      const regionIn = (segment: number) => {
-        const concurrent = groups.filter(([other]) => other!.forward === segment || other!.backward === segment);
-        return `weights ${concurrent.indexOf(members)}`;
-      };
-      const weights = members.map(({ weight }) => weight);
-      const { group, gather } = this.#planForwardGather(weights, type, forward, regionIn(forward));
-      if (backward === never) return [gather];
+    const groups = this.#groupByUse(segments);
+    const gathers = groups.flatMap((uses): AllGather[] => {
+      const { forward, backward, type } = uses[0]!;
+      const weights = uses.map(({ weight }) => weight);
+      const { group, gather } = this.#planForwardGather(weights, type, forward, memoryRegionOf(uses, groups, forward));
+      if (backward === neverUsed) return [gather];
+      const backwardRegion = memoryRegionOf(uses, groups, backward);
       const perUse = group.perUse.map(({ axis, bucket }) =>
-        this.#buffers.add(group.packing, axis, bucket, type, regionIn(backward)),
+        this.#buffers.add(group.packing, axis, bucket, type, backwardRegion),
       );
-      const stages = useStages(this.#outliner, { ...group, perUse });
+      const stages = stagesOfUse(this.#outliner, { ...group, perUse });
       return [gather, { segment: backward, neededBy: backward, stages }];
     });
     this.#forwardGroups.sort((a, b) => a.segment - b.segment);
     return gathers.sort((a, b) => a.segment - b.segment);
+  }
+
+  /** The groups of weights that can share their all-gathers. */
+  #groupByUse(segments: readonly SegmentBuilder[]): WeightUse[][] {
+    const { middle: lossSegment, step } = this.#outliner;
+    const uses = [...this.#weights].map(([value, weight]): WeightUse => {
+      const forward = Math.min(lossSegment, firstUse(segments, [value]));
+      // A weight that the segment of the loss uses is still there when the backward pass begins.
+      const isUsedByLoss = segments[lossSegment]!.parameters.has(value);
+      const isRegathered = forward < this.#options.regathered * lossSegment && !isUsedByLoss;
+      const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
+      return { weight, forward, backward, type: step.typeOf(value).type };
+    });
+    // A buffer has one element type and one layout, so NF4 words and frozen weights are gathered on their own.
+    const keyOf = ({ weight, forward, backward, type }: WeightUse) =>
+      `${forward} ${backward} ${type} ${weight.variable === undefined}`;
+    return [...Map.groupBy(uses, keyOf).values()];
   }
 
   /** @param region the memory of the all-gathers that run for each use */
@@ -266,26 +275,26 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     this.#forwardGroups.push(group);
 
     const shardType = quantizedBits === undefined ? type : 'f32';
-    const rowOfShards = (copies: ShardCopies) => shardsOf({ packing, type: shardType }, copies);
+    const rowOfShards = (copies: ShardCopies) => packedShardsOf({ packing, type: shardType }, copies);
     const refresh = gatherStages(this.#outliner, perUpdate, rowOfShards, true);
     this.prologue.push(...refresh.flat());
-    const use = useStages(this.#outliner, group);
-    const place = { segment, neededBy: segment };
-    if (isFrozen) return { group, gather: { ...place, stages: joinStages(refresh, use), startsEarly: false } };
+    const use = stagesOfUse(this.#outliner, group);
+    const timing = { segment, neededBy: segment };
+    if (isFrozen) return { group, gather: { ...timing, stages: joinStages(refresh, use), startsEarly: false } };
     const update =
       quantizedBits === undefined
         ? joinStages([[this.#updateShards(weights, layer)]], refresh)
         : this.#quantizedUpdate(group, weights, perUpdate, quantizedBits);
-    return { group, gather: { ...place, stages: joinStages(update, use), startsEarly: perUpdate.length > 0 } };
+    return { group, gather: { ...timing, stages: joinStages(update, use), startsEarly: perUpdate.length > 0 } };
   }
 
   #updateShards(weights: readonly Weight[], layer: number): Action {
-    const copies = this.#open();
+    const copies = this.#newCopies();
     for (const { variable, shard } of weights) {
       const updated = this.#optimize(copies, variable!, copies.use(shard));
       this.#updates.assign(copies, { ...variable!, value: shard }, updated, 1);
     }
-    return this.#update(copies, layer);
+    return this.#addUpdateNode(copies, layer);
   }
 
   /**
@@ -305,16 +314,16 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffer = this.#buffers.addRows(format.words, axis, { phase: 'all-gather', layer, parts: [] }, 'f32');
     const variableOf = new Map<ShardedWeight, Variable>(weights.map((weight) => [weight, weight.variable!]));
 
-    const sender = this.#open();
+    const sender = this.#newCopies();
     const { encoded } = format.encode(sender, 1, (weight) => {
       const before = sender.use(weight.shard);
       const after = this.#optimize(sender, variableOf.get(weight)!, before);
       return sender.rows(this.#updates.difference(sender, before, after), 1);
     });
     sender.setOwnRow(buffer, encoded);
-    const send = [this.#update(sender, layer), ...submit(buffer, true)];
+    const send = [this.#addUpdateNode(sender, layer), ...submit(buffer, true)];
 
-    const receiver = this.#open();
+    const receiver = this.#newCopies();
     const received = receiver.rows(receiver.use(buffer.value), axis.size);
     const updates = packing.members.map(({ member }) => format.decode(receiver, received, member));
     const packed = receiver.sideBySide(updates, axis.size, packing.columns, 'f32');
@@ -323,17 +332,26 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const ownRow = receiver.rows(receiver.ownRow(receiver.current(master), axis), 1);
     for (const { member, offset, length } of packing.members)
       receiver.assign(member.shard, receiver.columns(ownRow, offset, length));
-    const apply = [...wait(buffer, true), this.#update(receiver, layer)];
+    const apply = [...wait(buffer, true), this.#addUpdateNode(receiver, layer)];
 
     const spread = gatherStages(this.#outliner, withinPod, (copies) => copies.use(master), true);
     return joinStages([send, apply], spread);
   }
 
-  #open(): ShardCopies {
+  #newCopies(): ShardCopies {
     return new ShardCopies(this.#outliner.step);
   }
 
-  #update(copies: ShardCopies, layer: number): Action {
+  #addUpdateNode(copies: ShardCopies, layer: number): Action {
     return this.#outliner.addNode(copies, { role: 'update', layer });
   }
+}
+
+/**
+ * The name of the memory into which `group` is all-gathered for `segment`. The groups of one segment travel at the same
+ * time, so they are numbered. Groups of different segments that get the same number share their memory.
+ */
+function memoryRegionOf(group: WeightUse[], groups: readonly WeightUse[][], segment: number): string {
+  const concurrent = groups.filter(([use]) => use!.forward === segment || use!.backward === segment);
+  return `weights ${concurrent.indexOf(group)}`;
 }

@@ -7,9 +7,9 @@ import type { Context } from '../context.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 
 /*
- * A job compiles each executable once: on rank 0, which caches it. The other ranks stay idle meanwhile, so that they do
- * not disturb autotuning on a shared host, and then fetch it. The stores live on the main thread, which stays
- * responsive while the compute thread is blocked.
+ * A job compiles each executable once: on rank 0, which caches it. The other ranks fetch it when rank 0 has compiled
+ * its step, and may load pretrained weights meanwhile (see early-load.ts). The stores live on the main thread, which
+ * stays responsive while the compute thread is blocked.
  */
 
 /** Jobs that share a volume do not share a cache, which is therefore deleted with the job's checkpoints. */
