@@ -55,8 +55,8 @@ export class AdapterWeights {
   applyToExperts({ isMerged, wasQuantized, adapterKeys = [] }: WeightMapping, stored: StreamedTensor): StreamedTensor {
     if (!isMerged) return stored;
     const stack = wasQuantized ? roundedToNf4(stored) : stored;
-    const [a, b] = adapterKeys.map((key) => this.#takeOfExperts(key));
     if (adapterKeys.length === 0) return stack;
+    const [a, b] = adapterKeys.map((key) => this.#takeOfExperts(key));
     if (a === undefined || b === undefined)
       throw modelError(
         this.#source.name,
@@ -66,8 +66,10 @@ export class AdapterWeights {
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
     this.#requireShape(a, [experts * rank, inputs]);
     this.#requireShape(b, [outputs, rank * experts]);
-    const lefts = { ...transposed({ ...b, shape: [outputs * rank, experts] }), shape: [experts, outputs, rank] };
-    return withLowRankUpdates(stack, lefts, { ...a, shape: [experts, rank, inputs] }, alpha / rank);
+    // PEFT stores A as [experts, rank, inputs] and B as [outputs, rank, experts], each flattened to a matrix.
+    const stackOfA = { ...a, shape: [experts, rank, inputs] };
+    const stackOfB = { ...transposed({ ...b, shape: [outputs * rank, experts] }), shape: [experts, outputs, rank] };
+    return withLowRankUpdates(stack, stackOfB, stackOfA, alpha / rank);
   }
 
   /**
@@ -77,18 +79,18 @@ export class AdapterWeights {
   apply(mapping: WeightMapping, key: string, base: StreamedTensor | undefined): StreamedTensor | undefined {
     let weight = this.#take(key, 'replacement') ?? base;
     if (weight === undefined) return undefined;
-    if (mapping.role !== 'head' && mapping.role !== 'newHead' && base !== undefined)
-      weight = this.#resized(weight, base);
+    const isHead = mapping.role === 'head' || mapping.role === 'newHead';
+    if (!isHead && base !== undefined) weight = this.#resized(weight, base);
     const rows = this.#take(key, 'tokenRows');
     if (rows !== undefined) {
       this.#requireShape(rows, [this.#source.tokenIds.length, weight.shape[1]!]);
       weight = withRows(weight, this.#source.tokenIds, rows);
     }
-    if (!mapping.isMerged) return weight;
+    const hasLowRankUpdate = this.#parts.has(`${key} A`) && this.#parts.has(`${key} B`);
+    if (!mapping.isMerged || !hasLowRankUpdate) return weight;
 
     // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
     const isInputsFirst = mapping.layout !== 'transposed';
-    if (!this.#parts.has(`${key} A`) || !this.#parts.has(`${key} B`)) return weight;
     const a = this.#take(key, 'A')!;
     const b = this.#take(key, 'B')!;
     const { rank, alpha } = this.#source;
@@ -114,11 +116,13 @@ export class AdapterWeights {
   #resized(saved: StreamedTensor, base: StreamedTensor): StreamedTensor {
     const [savedRows = 0] = saved.shape;
     const [rows = 0] = base.shape;
-    if (savedRows <= rows) return savedRows < rows ? withMeanRows(saved, rows) : saved;
+    if (savedRows === rows) return saved;
+    if (savedRows < rows) return withMeanRows(saved, rows);
     const problem = `${saved.name} has ${savedRows} rows, but the base model has ${rows}`;
     throw modelError(this.#source.name, problem, `if tokens were added, set config: { vocab_size: ${savedRows} }`);
   }
 
+  /** Returns a tensor of the adapter, and marks it as used. */
   #take(key: string, part: Part): StreamedTensor | undefined {
     const tensor = this.#parts.get(`${key} ${part}`);
     if (tensor !== undefined) this.#unused.delete(tensor);

@@ -53,6 +53,7 @@ interface Dialect {
   stops: string[];
   /** The fields of a message with reasoning. Undefined if the template expects it in the content. */
   withReasoning: ReasoningForm | undefined;
+  /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
   hasTextArguments: boolean;
 }
 
@@ -66,11 +67,13 @@ const reasoningForms: ReasoningForm[] = [
 /** Unicode reserves these noncharacters for internal use. */
 const sentinel = '\ufdd0';
 const hiddenThinkEnd = '\ufdd1';
-/** Unlike the sentinel, it is never escaped. */
+/** A word that no template contains. Unlike the sentinel, it is never escaped. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
 /** Each trained turn renders all messages before it. */
 const maxRenderedMessages = 1_000_000;
+/** Of all sequences of one chat, in characters. */
+const maxTotalLength = 4 * maxRowBytes;
 const advice = 'change the messages or set chatTemplate';
 
 export class ChatTemplate {
@@ -160,9 +163,11 @@ export class ChatTemplate {
     const isAnswer = turns.map(({ message }) => message.role === 'assistant');
     if (isAnswer.filter(Boolean).length * turns.length > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
+    // A template that never mentions `tool_calls` leaves them out.
     const firstLostCall = this.#readsToolCalls ? -1 : turns.findIndex(({ message }) => message.tool_calls);
     const messages = turns.map(({ message }) => inDialect(message, dialect));
     const sequences: LabelledText[] = [];
+    /** The number of messages up to and including the latest trained answer. */
     let coveredMessages = 0;
     let totalLength = 0;
     let suffix = '';
@@ -183,9 +188,8 @@ export class ChatTemplate {
 
       const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences[sequences.length - 1]!.text);
       const continued = continuesLast ? sequences.pop()! : { text: '', spans: [] };
+      const firstLabelled = trainsAllRoles ? firstLeadingMessage(turns, answer) : answer;
       const labelStart = () => {
-        const endsRun = (turn: Turn, index: number) => index < answer && (isAnswer[index] || !turn.isTrained);
-        const firstLabelled = trainsAllRoles ? turns.findLastIndex(endsRun) + 1 : answer;
         if (firstLabelled === answer) return prompt.length;
         if (firstLabelled === 0) return 0;
         if (continuesLast && firstLabelled === coveredMessages) return continued.text.length;
@@ -194,8 +198,8 @@ export class ChatTemplate {
       const text = prompt + completion;
       sequences.push({ text, spans: [...continued.spans, [labelStart(), text.length]] });
       totalLength += text.length - continued.text.length;
-      if (totalLength > 4 * maxRowBytes)
-        throw new Error(`the chat's sequences exceed ${maxRowBytes >> 18} MiB; divide it`);
+      if (totalLength > maxTotalLength)
+        throw new Error(`the chat's sequences exceed ${maxTotalLength / 2 ** 20} MiB; divide it`);
       coveredMessages = answer + 1;
       suffix = generation.suffix;
     }
@@ -215,43 +219,37 @@ export class ChatTemplate {
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
     const hasReasoning = thoughts.join('') !== '';
-    const attempts = [() => this.#split(messages, at, variables, hasReasoning)];
+    const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
     // Only a model that was asked to think writes reasoning.
-    if (hasReasoning) attempts.push(() => this.#split(messages, at, { ...thinkingOn, ...variables }, true));
+    if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
     // DeepSeek-R1's template removes the reasoning even from the last turn, unless it does not recognize its end.
     if (hasReasoning && this.#dialect!.withReasoning === undefined)
       attempts.push(() => {
         const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
-        const hidden = this.#split(messages.with(at, { ...messages[at]!, content }), at, variables, true);
+        const hidden = this.#renderTurn(messages.with(at, { ...messages[at]!, content }), at, variables, true);
         return hidden && { ...hidden, completion: hidden.completion.replaceAll(hiddenThinkEnd, '</think>') };
       });
-    const calls = (original.tool_calls ?? []).flatMap(({ function: called }) => [
-      called.name,
-      // A template may escape a value, but not its words.
-      ...entriesOf(called.arguments ?? {})
-        .flat()
-        .flatMap((each) => (typeof each === 'string' ? (each.slice(0, 64).match(/\w+/g) ?? []) : [])),
-    ]);
-    const parts = { reasoning: thoughts, content: [answer], tool_calls: calls };
-    let lost = 'reasoning';
+    const requiredTexts = { reasoning: thoughts, content: [answer], tool_calls: toolCallWords(original) };
+    let lostPart = 'reasoning';
     for (const attempt of attempts) {
       const generation = attempt();
       if (generation === undefined) continue;
-      const missing = Object.entries(parts).find(
-        ([, all]) => !all.every((part) => includesText(generation.completion, part)),
+      const missing = Object.entries(requiredTexts).find(
+        ([, texts]) => !texts.every((text) => includesText(generation.completion, text)),
       );
       if (missing === undefined) return this.#withStopToken(generation);
-      [lost] = missing;
+      [lostPart] = missing;
     }
-    throw leftOut(`the ${lost} of message ${at + 1}`);
+    throw leftOut(`the ${lostPart} of message ${at + 1}`);
   }
 
-  /** Undefined if the turn has reasoning, and the prompt rules that out. */
-  #split(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
+  /** The prompt and completion of message `at`. Undefined if the turn has reasoning, and the prompt rules that out. */
+  #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
     const renderBoth = (all: readonly Message[]) =>
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
     // A greeting has no prompt, and many templates raise an error until the user has written.
-    if (!messages.slice(0, at).some(({ role }) => role === 'user') && typeof messages[at]!.content === 'string') {
+    const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
+    if (isGreeting && typeof messages[at]!.content === 'string') {
       const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
       const completion = messages[at]!.content + this.#dialect!.terminator;
       if (text.includes(sentinel) && !messages[at]!.tool_calls) return { prompt: text.split(sentinel)[0]!, completion };
@@ -263,13 +261,13 @@ export class ChatTemplate {
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
       text.slice(text.lastIndexOf(sentinel) + 1),
     );
-    const { length } = commonStart(promptTail!, wholeTail!);
+    const sharedLength = commonStart(promptTail!, wholeTail!).length;
     // What only the generation prompt has, such as an opening `<think>`.
-    const prefilled = promptTail!.slice(length);
-    const completion = wholeTail!.slice(length);
+    const prefilled = promptTail!.slice(sharedLength);
+    const completion = wholeTail!.slice(sharedLength);
     if (hasReasoning) return prefilled.trim() === '' ? { prompt, completion } : undefined;
-    const isOpen = prefilled.trimEnd().endsWith('<think>') && !completion.includes('</think>');
-    return { prompt, completion: (isOpen ? '\n</think>\n\n' : '') + completion };
+    const leavesThinkOpen = prefilled.trimEnd().endsWith('<think>') && !completion.includes('</think>');
+    return { prompt, completion: (leavesThinkOpen ? '\n</think>\n\n' : '') + completion };
   }
 
   /** A turn that the template does not end with a stop token gets EOS. */
@@ -302,9 +300,10 @@ export class ChatTemplate {
         .encode(text.trim(), { addSpecialTokens: false })
         .slice(-1)
         .find((id) => sourceOf(tokenizer)?.specials.has(id) || /^<.+>$/.test(tokenizer.decode([id])));
-    const last = parts[2]!;
-    const common = commonStart(parts[1]!, last);
-    const terminator = [common, last].find((text) => endIdOf(text) !== undefined) ?? common;
+    const afterFirstAnswer = parts[1]!;
+    const afterLastAnswer = parts[2]!;
+    const afterBoth = commonStart(afterFirstAnswer, afterLastAnswer);
+    const terminator = [afterBoth, afterLastAnswer].find((text) => endIdOf(text) !== undefined) ?? afterBoth;
     const endId = endIdOf(terminator);
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
     const stopIds = [eosTokenId, endId, ...stopTokenIds].filter((id) => id !== undefined);
@@ -318,7 +317,7 @@ export class ChatTemplate {
     });
     return {
       terminator,
-      suffix: last.slice(terminator.length),
+      suffix: afterLastAnswer.slice(terminator.length),
       endId,
       stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
       withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
@@ -333,7 +332,7 @@ export const withoutGenerationTags = (source: string) =>
 
 const leftOut = (part: string) => new Error(`the chat template leaves out ${part}, or changes it; ${advice}`);
 
-/** V8's `startsWith` compares one character at a time. */
+/** Like `startsWith`, which is slower in V8, because it compares one character at a time. */
 export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;
 
 const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
@@ -341,6 +340,22 @@ const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
 /** Templates trim texts, and some normalize their line breaks. */
 function includesText(text: string, part: string): boolean {
   return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
+}
+
+/** The index of the first of the trained messages of other roles that directly precede the turn `answer`. */
+function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
+  const interrupts = ({ message, isTrained }: Turn) => message.role === 'assistant' || !isTrained;
+  return turns.slice(0, answer).findLastIndex(interrupts) + 1;
+}
+
+/** What any rendering of a message's tool calls must contain: their names, and the first words of each argument. */
+function toolCallWords(message: Message): string[] {
+  // A template may escape a value, but not its words.
+  const wordsOf = (value: unknown) => (typeof value === 'string' ? (value.slice(0, 64).match(/\w+/g) ?? []) : []);
+  return (message.tool_calls ?? []).flatMap(({ function: called }) => {
+    const keysAndValues = entriesOf(called.arguments ?? {}).flat();
+    return [called.name, ...keysAndValues.flatMap(wordsOf)];
+  });
 }
 
 /** With the sentinel at the start of one message. */

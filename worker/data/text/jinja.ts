@@ -190,14 +190,15 @@ function assign(target: Expression, value: unknown, scope: Scope): void {
 function macroOf(parameters: readonly (Identifier | Keyword)[], body: readonly Statement[], outer: Scope): Callable {
   return (positional, keywords) => {
     const scope = new Scope(outer);
-    const others = new Map(keywords);
+    const kwargs = new Map(keywords);
     scope.variables.set('caller', keywords.get('caller'));
-    scope.variables.set('varargs', Tuple.from(positional.slice(parameters.length))).set('kwargs', others);
-    others.delete('caller');
+    scope.variables.set('varargs', Tuple.from(positional.slice(parameters.length))).set('kwargs', kwargs);
+    kwargs.delete('caller');
     for (const [at, parameter] of parameters.entries()) {
       const name = parameter.type === 'Identifier' ? parameter.value : parameter.key.value;
       let value = at < positional.length ? positional[at] : keywords.get(name);
-      const isGiven = at < positional.length || others.delete(name);
+      // A keyword that names a parameter is removed from `kwargs`.
+      const isGiven = at < positional.length || kwargs.delete(name);
       if (!isGiven && parameter.type !== 'Identifier') value = evaluate(parameter.value, scope);
       scope.variables.set(name, value);
     }
@@ -253,6 +254,7 @@ function evaluate(node: Expression, scope: Scope): unknown {
   }
 }
 
+/** Returns `value`, and throws if it is a string or a list that is too long. */
 function bounded(value: unknown): unknown {
   if (typeof value === 'string') checkLength(value.length, 'str');
   else if (Array.isArray(value)) checkLength(value.length, 'list');

@@ -69,7 +69,7 @@ type Activation = { apply: (x: tf.Tensor) => tf.Tensor };
 
 export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   static readonly className = 'RoutedExperts';
-  /** Named as in `tf.layers.dense`, where tracing looks for a GELU. */
+  /** The field has the same name as in `tf.layers.dense`, because tracing looks there for a GELU. */
   private activation!: Activation;
   private router!: LayerVariable;
   private selectionBias: LayerVariable | undefined;
@@ -128,6 +128,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return { experts, weights: scale === 1 ? weights : tf.mul(weights, scale) };
   }
 
+  /** Returns the experts with the best scores, as int32 `[tokens, topK]`. */
   private choose(scores: tf.Tensor): tf.Tensor {
     const { topK, groups } = this.options;
     const biased = this.selectionBias ? tf.add(scores, this.selectionBias.read()) : scores;
@@ -135,14 +136,15 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     const ranked = tf.where(tf.isNaN(biased), tf.fill(biased.shape, Infinity), biased);
     if (groups === undefined || groups.topK === groups.count) return tf.topk(ranked, topK).indices;
     const grouped = tf.reshape(ranked, [scores.shape[0], groups.count, -1]);
-    const best = tf.topk(tf.sum(tf.topk(grouped, 2).values, 2), groups.topK).indices;
-    const isBest = tf.expandDims(tf.sum(tf.oneHot(best, groups.count, 1, 0, 'float32'), 1), 2);
-    const isEligible = tf.greater(tf.tile(isBest, [1, 1, grouped.shape[2] as number]), 0);
+    const groupScores = tf.sum(tf.topk(grouped, 2).values, 2);
+    const bestGroups = tf.topk(groupScores, groups.topK).indices;
+    const isBestGroup = tf.expandDims(tf.sum(tf.oneHot(bestGroups, groups.count, 1, 0, 'float32'), 1), 2);
+    const isEligible = tf.greater(tf.tile(isBestGroup, [1, 1, grouped.shape[2] as number]), 0);
     const eligible = tf.where(isEligible, grouped, tf.fill(grouped.shape, -Infinity));
     return tf.topk(tf.reshape(eligible, scores.shape), topK).indices;
   }
 
-  /** The last projection also adds up the experts of each token. */
+  /** Creates the weights of a projection, and returns its function. `down` also adds up the experts of each token. */
   private projection(name: ExpertProjection, inputs: number, outputs: number): Projection {
     const { numExperts, lora } = this.options;
     const sums = name === 'down';
