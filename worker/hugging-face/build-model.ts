@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import type { LayersModel, Tf } from '../engine/tf.ts';
+import { listNames } from '../model-files/initial-weights.ts';
 import { optionProblems } from '../program/options.ts';
 import { lineageOf, type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import { probability, size } from './architectures/architecture.ts';
@@ -120,6 +121,7 @@ export function buildModel(
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
   const problems =
     (adapter === undefined ? lora?.problems() : (lora ?? mergedLora)!.contradictions(options.lora ?? {})) ?? [];
+  if (adapter !== undefined && lora !== undefined) problems.push(...lostSavedModules(nn.weights, lora));
   if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
     problems.push('the model has no experts; remove routerAuxLossCoef');
   if (problems.length > 0) throw modelError(name, ...problems);
@@ -154,6 +156,16 @@ export function buildModel(
   const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
+}
+
+/** PEFT can save any module in full. A continued adapter would be exported without those that only PEFT can save. */
+function lostSavedModules(mappings: readonly WeightMapping[], lora: LoraTargets): string[] {
+  const isInSavedModule = (key: string) =>
+    key.split('.').some((_, depth, path) => lora.isToBeSaved(path.slice(0, depth).join('.')));
+  const lost = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys.filter(isInSavedModule) : []));
+  if (lost.length === 0) return [];
+  const advice = 'remove lora to merge it and train all weights';
+  return [`the adapter has saved ${listNames(lost)} in full, which LoRA cannot continue; ${advice}`];
 }
 
 /** The shapes of the weights that bitsandbytes quantizes in transformers, and of the experts, by name. */

@@ -250,6 +250,13 @@ describe('an adapter as the model @integration', function () {
     await assert.rejects(train(folder, { lora: {} }), /LoRA cannot train the routers/);
   });
 
+  for (const module of ['o_proj', 'q_norm', 'self_attn'])
+    it(`is not continued if it has saved ${module}, which the new adapter would lack`, () =>
+      assert.rejects(
+        train(withSettings({ modules_to_save: [module] }), { lora: {} }),
+        /the adapter has saved model\.layers\.0\.self_attn\..* in full, which LoRA cannot continue; remove lora/,
+      ));
+
   it('refuses every setting that contradicts it', async () => {
     const other = { rank: 3, alpha: 3, targetModules: 'all-linear' as const, modulesToSave: ['norm'] };
     const problems =

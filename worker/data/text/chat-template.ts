@@ -180,10 +180,9 @@ export class ChatTemplate {
       const offsetInPrompt = (index: number) =>
         this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
       for (let index = coveredMessages; index < answer; index++) {
-        const { role, content } = turns[index]!.message;
-        // A template may escape or edit a message, so one that does not occur verbatim is found by the sentinel.
-        const isKept = isAnswer[index] || prompt.lastIndexOf(content.trim()) >= 0 || offsetInPrompt(index) >= 0;
-        if (!isKept) throw leftOut(`message ${index + 1} (${role})`);
+        // The sentinel costs a rendering, but also finds a message that the template has escaped or edited.
+        const isKept = isAnswer[index] || occursVerbatim(turns, index, answer, prompt) || offsetInPrompt(index) >= 0;
+        if (!isKept) throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
       }
 
       const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences[sequences.length - 1]!.text);
@@ -340,6 +339,14 @@ const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
 /** Templates trim texts, and some normalize their line breaks. */
 function includesText(text: string, part: string): boolean {
   return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
+}
+
+/** Whether the prompt of the turn `answer` has the text of message `index`, and no other message has it too. */
+function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
+  const text = turns[index]!.message.content.trim();
+  if (text === '') return true;
+  const isRepeated = turns.some(({ message }, at) => at < answer && at !== index && message.content.includes(text));
+  return !isRepeated && prompt.lastIndexOf(text) >= 0;
 }
 
 /** The index of the first of the trained messages of other roles that directly precede the turn `answer`. */

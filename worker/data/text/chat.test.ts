@@ -154,6 +154,8 @@ describe('Chats and completions', () => {
       open([{ messages: [user, developer, assistant] }], options),
       /leaves out message 2 .developer/,
     );
+    const quoting = { role: 'user', content: `Why "${developer.content}"?` };
+    await assert.rejects(open([{ messages: [developer, quoting, assistant] }], options), /leaves out message 1/);
     const call = { role: 'assistant', content: null, tool_calls: [{ function: { name: 'f', arguments: {} } }] };
     await assert.rejects(open([{ messages: [user, call] }], options), /leaves out the tool_calls of message 2/);
     await open([{ messages: [user, { ...assistant, tool_calls: [] }] }], options);
