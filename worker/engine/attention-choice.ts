@@ -7,6 +7,8 @@ export interface AttentionTarget extends Omit<EngineSettings, 'device'> {
   computeCapability: number;
   /** The error with which cuDNN has refused these calls. */
   cudnnRefusal?: string | undefined;
+  /** Set if XLA compiles without the GPU, and so cannot ask cuDNN for the size of its workspace. */
+  isDeviceless?: boolean;
 }
 
 /** `q` is [B, T, H, D] and `k` is [B, S, Hkv, D]. `mask` hides keys, and `positions` separates packed documents. */
@@ -63,4 +65,14 @@ export function chooseAttention(
   if (!isHopper && (queries % 2 !== 0 || keys % 2 !== 0))
     return plain(`with a mask or packing, the sequence lengths must be even, but are ${queries} and ${keys}`);
   return { kernel: 'cudnn', masking: 'bias' };
+}
+
+/**
+ * The workspace of cuDNN's backward pass. It holds dq in float32, and with grouped queries dk and dv for each query
+ * head. With offsets, cuDNN sizes it as if each document filled a sample.
+ * @param documentsPerSample 1 without offsets
+ */
+export function cudnnWorkspaceBytes({ q, k }: AttentionShapes, documentsPerSample: number): number {
+  const hasGroupedQueries = q.shape[2] !== k.shape[2];
+  return documentsPerSample * elementsOf(q.shape) * (hasGroupedQueries ? 8 : 4);
 }

@@ -22,7 +22,6 @@ import { defaultCacheDirectory, openExecutableCache } from '../compile/executabl
 import { readAheadBytes } from '../compile/host-memory.ts';
 import { budgetBytesOf, estimatedTarget, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
-import { cudnnWorkspaceBytes } from '../compile/segments/estimate-bytes.ts';
 import { remediesOf } from '../compile/update-operations.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
@@ -308,11 +307,10 @@ function describedGpu(gpu: GpuModel, { training }: TrainingJobSpec, env: Env): W
  */
 export function devicelessTarget(settings: EngineSettings, gpu: GpuModel, env: Env): PlanTarget {
   const compiler = new DevicelessCompiler(gpu, settings, env);
-  const target = { ...settings, computeCapability: gpu.computeCapability };
   const bytesOf = (computation: Computation) =>
     computation.results.reduce(
       (sum, id) => sum + tensorBytes(computation.values[id]!),
-      compiler.scratchBytes(computation) + cudnnWorkspaceBytes(computation, target),
+      compiler.scratchBytes(computation),
     );
   const { capacityBytes } = estimatedTarget(settings, true, gpu);
   return { compiler, capacityBytes, bytesOf: () => oncePerNode((node) => bytesOf(computationOf(node))) };

@@ -8,7 +8,7 @@ import { openTestEngine } from '../engine/testing/test-engines.ts';
 import type { LayersModel } from '../engine/tf.ts';
 import { isCausal } from '../hugging-face/config.ts';
 import { fromPretrained } from '../hugging-face/from-pretrained.ts';
-import { addSmolLm3, cases, fixture, start } from '../hugging-face/testing/fine-tune.ts';
+import { addMixtral, addSmolLm3, cases, fixture, start } from '../hugging-face/testing/fine-tune.ts';
 import type { CompletionOptions, TrainingProgram } from '../program/define.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
@@ -69,6 +69,7 @@ describe('completions with a cache', function () {
   /** The completions before training, and the kind of decoder. */
   async function complete(name: string, engine: Engine, change = (model: LayersModel) => model) {
     await addSmolLm3();
+    await addMixtral();
     const { build } = await fromPretrained(fixture(name), {
       config: name === 'gpt2' ? {} : { max_position_embeddings: 64 },
     });

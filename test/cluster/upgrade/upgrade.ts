@@ -94,6 +94,6 @@ assert.deepEqual(await imagesOf('hayate.dev/job=pinned'), [previousImage, previo
 for (const image of await imagesOf('hayate.dev/job=unpinned')) assert.ok(image.startsWith(registry), image);
 
 console.log(`submitting a job with the CLI of ${version}`);
-const submit = [inPrevious('deploy/cli/hayate.js'), 'submit', inPrevious('crds/examples/custom-program.yaml')];
+const submit = [inPrevious('deploy/cli/hayate.js'), 'submit', inPrevious('deploy/examples/custom-program.yaml')];
 console.log(await run(process.execPath, submit));
 await waitForSuccess('custom-program');

@@ -1,8 +1,12 @@
-import { type AttentionShapes, type AttentionTarget, chooseAttention } from '../../engine/attention-choice.ts';
+import {
+  type AttentionShapes,
+  type AttentionTarget,
+  chooseAttention,
+  cudnnWorkspaceBytes,
+} from '../../engine/attention-choice.ts';
 import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
 import { blockedWork, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
-import { elementsOf } from '../../engine/tensor.ts';
 import { inputsOf } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
@@ -100,28 +104,20 @@ export function estimateSegmentBytes(
   );
 }
 
-/** The largest workspace of an attention that cuDNN runs, which XLA learns only on a GPU. */
-export function cudnnWorkspaceBytes({ calls, values }: Computation, gpu: AttentionTarget): number {
-  const attentions = calls.filter(isAttention).map((call) => attentionBytes(call, (id) => values[id]!, gpu));
-  return attentions.reduce((most, { workspace }) => Math.max(most, workspace), 0);
-}
-
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
 
 /** The temporaries of an attention or its gradient on a GPU: cuDNN's workspace, and tensors of all scores. */
 function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget) {
   const shapes = mapInputs(call, typeOf) as AttentionShapes;
-  const [[batch, queries, heads], [, keys, keyHeads]] = [shapes.q.shape, shapes.k.shape] as [Axes, Axes];
+  const [[batch, queries, heads], [, keys]] = [shapes.q.shape, shapes.k.shape] as [Axes, Axes];
   const choice = chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
   // In float32: the scores and the probabilities, and for the gradient also their gradients.
   if (choice.kernel === 'plain')
     return { workspace: 0, scores: (isGradient ? 16 : 8) * batch * heads * queries * keys };
-  // The workspace holds dq in float32, and with grouped queries dk and dv for each query head. With offsets, cuDNN
-  // sizes it as if each document filled a sample.
-  const samples = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
+  const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
   return {
-    workspace: isGradient ? samples * elementsOf(shapes.q.shape) * (heads === keyHeads ? 4 : 8) : 0,
+    workspace: isGradient ? cudnnWorkspaceBytes(shapes, documentsPerSample) : 0,
     scores: choice.masking === 'bias' ? 2 * batch * queries * keys : 0,
   };
 }

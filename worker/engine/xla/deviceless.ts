@@ -11,7 +11,7 @@ const pollMs = 10;
 
 /**
  * Compiles for a GPU that this machine need not have, to learn the scratch memory. Without the GPU, XLA neither
- * autotunes nor asks cuDNN whether it supports an attention, and what workspace it needs.
+ * autotunes nor asks cuDNN whether it supports an attention.
  */
 export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> {
   readonly settings: EngineSettings;
@@ -31,7 +31,8 @@ export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeC
 
   async compile(computations: readonly Computation[], { onProgress }: CompileOptions): Promise<string[]> {
     const device = { platform: 'cuda', computeCapability: this.computeCapability, fingerprint: '' } as const;
-    const modules = computations.map((computation) => lowerModule(computation, device, this.settings));
+    const settings = { ...this.settings, isDeviceless: true };
+    const modules = computations.map((computation) => lowerModule(computation, device, settings));
     for (const { computation, key } of modules) this.#keys.set(computation, key);
     const missing = modules.filter(({ key }) => !this.#scratchBytes.has(key));
     const queue = [...new Map(missing.map((module) => [module.key, module])).values()];

@@ -1,3 +1,4 @@
+import { cudnnWorkspaceBytes } from '../../../attention-choice.ts';
 import type { TensorType } from '../../../computation.ts';
 import type { Tensor } from '../stablehlo/builder.ts';
 import { broadcast, range, select, sizeOf, transpose } from '../stablehlo/ops.ts';
@@ -35,6 +36,8 @@ function headsFirst(x: Tensor): TensorType {
   return { shape: [0, 2, 1, 3].map((axis) => sizeOf(x, axis)), type: 'bf16' };
 }
 
+const workspace = (bytes: number): TensorType => ({ shape: [bytes], type: 'ui8' });
+
 function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads: number) {
   return {
     lhs_contracting_dimensions: [lhsContracting],
@@ -52,7 +55,7 @@ export function cudnnAttention(attention: AttentionOperands): Tensor[] {
   const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
   const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
   const statistics: TensorType = { shape: [sequences, sizeOf(q, 2), sizeOf(q, 1)], type: 'f32' };
-  const [y, logSumExp] = customCall('Softmax', attention, operands, [headsFirst(q), statistics], {
+  const [y, logSumExp] = customCall('Softmax', attention, operands, [headsFirst(q), statistics, workspace(0)], {
     bmm1_dot_dimension_numbers: dotDimensions(3, 3, 2),
     bmm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
   }) as [Tensor, Tensor];
@@ -63,7 +66,7 @@ export function cudnnAttention(attention: AttentionOperands): Tensor[] {
 export function cudnnAttentionGrad(
   attention: AttentionOperands,
   { y, dy, logSumExp }: BackwardOperands,
-  { deterministic }: Target,
+  { deterministic, isDeviceless }: Target,
 ): Tensor[] {
   const { q, k, v, documents } = attention;
   const operands = [
@@ -74,7 +77,10 @@ export function cudnnAttentionGrad(
     bf16(y),
     ...documentOperands(attention),
   ];
-  return customCall('SoftmaxBackward', attention, operands, [q, k, v].map(headsFirst), {
+  // With a GPU, XLA replaces the empty workspace by the one that cuDNN asks for.
+  const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
+  const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
+  return customCall('SoftmaxBackward', attention, operands, results, {
     // XLA sets this itself, but only on the first of several equal calls, and then finds no kernel for the others.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
@@ -84,12 +90,15 @@ export function cudnnAttentionGrad(
   });
 }
 
-/** The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin. */
+/**
+ * The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin.
+ * @param types of the results, followed by that of the workspace, which is not returned
+ */
 function customCall(
   pass: string,
   { q, k, bias, documents, causal, window, scale }: AttentionOperands,
   operands: readonly Tensor[],
-  outputs: readonly TensorType[],
+  types: readonly TensorType[],
   dots: object,
 ): Tensor[] {
   const unpackedMask = causal ? 'CAUSAL' : 'NO_MASK';
@@ -108,8 +117,6 @@ function customCall(
     },
     ...dots,
   };
-  const workspace: TensorType = { shape: [0], type: 'ui8' };
-  const types = [...outputs, workspace];
   const layout = (minorToMajor: number[]) => `dense<[${minorToMajor.join()}]> : tensor<${minorToMajor.length}xindex>`;
   const rowMajor = ({ shape }: TensorType) => layout(range(shape.length).reverse());
   const results = q.builder.variadic('custom_call', operands, types, {
