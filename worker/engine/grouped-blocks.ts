@@ -62,6 +62,8 @@ export interface BlockedWork {
   macs: number;
   /** The elements of the copies of rows and matrices. On a CPU, those of one block of each size. */
   temporaries: number;
+  /** The part of them that XLA shares between matmuls with the same weights and groups: a GPU's copies of matrices. */
+  sharedTemporaries: number;
 }
 
 export function blockedWork(
@@ -72,11 +74,17 @@ export function blockedWork(
   const perRow = features[0] + features[1];
   if (device === 'cpu') {
     const { large } = cpuBlockRows(rows, numGroups);
-    return { macs: Math.min(numGroups, rows) * large * matrix, temporaries: 2 * (large * perRow + matrix) };
+    const macs = Math.min(numGroups, rows) * large * matrix;
+    return { macs, temporaries: 2 * (large * perRow + matrix), sharedTemporaries: 0 };
   }
   const { blockRows, maxExtraBlocks } = gpuBlocking(rows, numGroups);
   const allRows = (numGroups + maxExtraBlocks) * blockRows;
   // The gradient adds up its blocks with another matmul.
   const summedRows = isGradient ? numGroups * maxExtraBlocks : 0;
-  return { macs: (allRows + summedRows) * matrix, temporaries: allRows * perRow + maxExtraBlocks * matrix };
+  const extraMatrices = maxExtraBlocks * matrix;
+  return {
+    macs: (allRows + summedRows) * matrix,
+    temporaries: allRows * perRow + extraMatrices,
+    sharedTemporaries: isGradient ? 0 : extraMatrices,
+  };
 }

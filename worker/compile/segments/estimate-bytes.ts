@@ -5,7 +5,7 @@ import {
   cudnnWorkspaceBytes,
 } from '../../engine/attention-choice.ts';
 import { type Computation, elementBytes, type TensorType, tensorBytes } from '../../engine/computation.ts';
-import { blockedWork, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
+import { blockedWork, type GroupedMatMul, groupedMatMulOf } from '../../engine/grouped-blocks.ts';
 import { mapInputs } from '../../engine/kernel-call.ts';
 import { inputsOf } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
@@ -61,6 +61,18 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
+  /** By weights and groups. They stay alive from a grouped matmul to that of its backward pass. */
+  const sharedBlocks = new Map<string, Buffer>();
+  const allocateBlocks = ({ inputs, outputs }: Call, grouped: GroupedMatMul, stage: number) => {
+    const { temporaries, sharedTemporaries } = blockedWork(grouped, gpu ? 'gpu' : 'cpu');
+    const bytesPerElement = elementBytes[typeOf(outputs[0]!).type];
+    allocate((temporaries - sharedTemporaries) * bytesPerElement, stage);
+    const key = JSON.stringify([inputs['weights'], inputs['groups']]);
+    const shared = sharedBlocks.get(key) ?? allocate(sharedTemporaries * bytesPerElement, stage).reads[0]!;
+    shared.first = Math.min(shared.first, stage);
+    shared.last = Math.max(shared.last, stage);
+    sharedBlocks.set(key, shared);
+  };
 
   const returned = new Set(results);
   for (const call of calls) {
@@ -88,8 +100,7 @@ export function estimateSegmentBytes(
       if (gpu && isAttention(call))
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
-      if (grouped)
-        allocate(blockedWork(grouped, gpu ? 'gpu' : 'cpu').temporaries * elementBytes[typeOf(output).type], stage);
+      if (grouped) allocateBlocks(call, grouped, stage);
       // The zeros that a scatter adds to depend on nothing.
       if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1).first = 0;
     }
