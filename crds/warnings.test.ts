@@ -20,4 +20,9 @@ describe('ignoredSettings', () => {
     assert.match(ignoredSettings({ ...job, pods: 1 }, [])!, /^communication\.quantization has no effect with one pod/);
     assert.equal(ignoredSettings({ ...job, pods: 2 }, []), undefined);
   });
+
+  it('names a gradient precision that quantization replaces', () => {
+    const communication = { algorithm: 'Auto', quantization: 'Int4', gradientPrecision: 'BFloat16' };
+    assert.match(ignoredSettings({ communication, device: 'gpu', pods: 2 }, [])!, /^communication\.gradientPrecision/);
+  });
 });

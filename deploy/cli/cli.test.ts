@@ -230,6 +230,13 @@ describe('hayate @integration', () => {
     assert.deepEqual(readdirSync(directory), ['small.yaml']);
   });
 
+  it('also plans an elastic job at its minimum size', async () => {
+    const file = manifest('small', 'steps', { workers: { replicas: 2, minReplicas: 1 } });
+    const { status, out, err } = await run('plan', file, '--json');
+    assert.equal(status, 0, err);
+    assert.partialDeepStrictEqual(JSON.parse(out), { batchSize: 32, atMinReplicas: { workers: 1, batchSize: 64 } });
+  });
+
   it('predicts scaling without benchmarking if --step-ms is given', async () => {
     const options = ['--world-size', '1,8', '--bandwidth', '10Mbit/s', '--step-ms', '20', '--json'];
     const { status, out, err } = await run('plan', manifest('small', 'steps'), ...options);

@@ -55,6 +55,16 @@ export async function dryRunJob(
   }
 }
 
+/** Dry-runs an elastic job as if it had shrunk to `replicas` workers. Problems do not name the manifest. */
+export async function dryRunAtSize(
+  replicas: number,
+  ...[job, ...rest]: Parameters<typeof dryRunJob>
+): ReturnType<typeof dryRun> {
+  const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas } };
+  const result = await dryRunJob({ ...job, object: { ...job.object, spec } }, ...rest);
+  return result.ok ? result : { ...result, problem: result.problem.replace(`${job.file}: ${job.name}: `, '') };
+}
+
 /**
  * Shows the activity and the elapsed time: from 2 s on in a terminal, and otherwise every 10 s.
  * @param logged the activities that are worth a line in a log

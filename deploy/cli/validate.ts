@@ -5,7 +5,7 @@ import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { ignoredSettings } from '@hayate/crds/warnings.ts';
 import { describePadding, splitBatch } from '@hayate/crds/world-size.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
-import { dryRunJob } from './dry-run.ts';
+import { dryRunAtSize, dryRunJob } from './dry-run.ts';
 import { count } from './format.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
@@ -70,13 +70,10 @@ async function reducedSizeWarnings(
   const maxPaddingSize = sizes.reduce((max, size) => (paddingAt(size) > paddingAt(max) ? size : max));
   const warnings: string[] = [];
   for (const size of new Set([minReplicas, maxPaddingSize])) {
-    const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas: size } };
-    const resized = { ...job, object: { ...job.object, spec } };
-    const tried = await dryRunJob(resized, configuration, { checksInputs: true }, signal);
+    const tried = await dryRunAtSize(size, job, configuration, { checksInputs: true }, signal);
     const atSize = `on ${count(size, 'worker')}, which workers.minReplicas allows`;
     const waste = describePadding(training.globalBatchSize, size * processesPerWorker);
-    if (!tried.ok)
-      warnings.push(`the job cannot run ${atSize}: ${tried.problem.replace(`${job.file}: ${job.name}: `, '')}`);
+    if (!tried.ok) warnings.push(`the job cannot run ${atSize}: ${tried.problem}`);
     else if (waste !== undefined) warnings.push(`${atSize}, padding ${waste}`);
   }
   return warnings;

@@ -14,12 +14,16 @@ function linksOf(file: string): string[] {
 
 /** Heading anchors, as GitHub generates them. */
 function anchorsOf(file: string): string[] {
-  return [...readProse(file).matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) =>
+  const slugs = [...readProse(file).matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) =>
     heading
       .toLowerCase()
       .replace(/[^\p{L}\p{N}_ -]/gu, '')
       .replaceAll(' ', '-'),
   );
+  return slugs.map((slug, at) => {
+    const repetitions = slugs.slice(0, at).filter((earlier) => earlier === slug).length;
+    return repetitions === 0 ? slug : `${slug}-${repetitions}`;
+  });
 }
 
 function resolves(file: string, link: string): boolean {

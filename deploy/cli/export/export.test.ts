@@ -22,7 +22,7 @@ import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
 import { exportModel } from '@hayate/worker/inspect/model.ts';
 import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
-import { findCheckpoints, latestRunOf, selectCheckpoints } from './find.ts';
+import { findCheckpoints, runsOf, selectCheckpoints } from './find.ts';
 import { findOnVolume, hasEphemeralCheckpoints, readerPod, reconstructWorker } from './from-cluster.ts';
 
 describe('hayate export', () => {
@@ -56,7 +56,7 @@ describe('hayate export', () => {
     assert.throws(() => findCheckpoints(root, 7), /no checkpoint of step 7; available steps: 5, 9, 20/);
   });
 
-  it('resolves a job name to its latest run', () => {
+  it('lists the runs of a job from the newest on', () => {
     for (const [run, seconds] of [
       ['runs/run-1', 100],
       ['runs/run-2', 300],
@@ -67,8 +67,8 @@ describe('hayate export', () => {
       symlinkSync('../.uid/u', link);
       lutimesSync(link, seconds, seconds);
     }
-    assert.equal(latestRunOf('vgg', root), join(root, 'runs/run-2'));
-    assert.equal(latestRunOf('other', root), undefined);
+    assert.deepEqual(runsOf('vgg', root), [join(root, 'runs/run-2'), root, join(root, 'runs/run-1')]);
+    assert.deepEqual(runsOf('other', root), []);
   });
 
   describe('of a local job', () => {
@@ -97,6 +97,19 @@ describe('hayate export', () => {
         exportModels({ ...request, source: './other' }, terminal, {}),
         /no such file or directory: \.\/other/,
       );
+    });
+
+    it('skips a later run without a checkpoint, and says so', async () => {
+      const run = join(root, '.hayate/runs/run-2');
+      mkdirSync(join(run, 'work/default'), { recursive: true });
+      symlinkSync('../../volume', join(run, 'volume'));
+      symlinkSync('../.uid/uid-b', join(run, 'work/default/vgg'));
+      lutimesSync(join(root, '.hayate/work/default/vgg'), 1, 1);
+      await exportModels(request, { ...terminal, writeError: (text) => void written.push(text) }, {});
+      assert.deepEqual(written, [
+        'vgg: warning: its latest run, .hayate/runs/run-2, has no checkpoint; using .hayate instead\n',
+        'vgg: 1 weight after 7 steps, in vgg\n',
+      ]);
     });
 
     it('overwrites and removes nothing without --overwrite', async () => {

@@ -17,8 +17,9 @@ import {
   type CheckpointSelector,
   type FoundCheckpoint,
   findCheckpoints,
-  latestRunOf,
+  hasCheckpoints,
   noCheckpoint,
+  runsOf,
   selectCheckpoints,
 } from './find.ts';
 import { findOnVolume, openVolume } from './from-cluster.ts';
@@ -121,7 +122,7 @@ async function* checkpointsOf(
   const { source, context, namespace } = request;
   const isNamed = !/[./]/.test(source); // Job names contain no slashes or dots, so a source with either is a path.
   const isOnCluster = context !== undefined || namespace !== undefined;
-  const localPath = isNamed && !isOnCluster ? latestRunOf(source, join(terminal.cwd, defaultDirectory)) : source;
+  const localPath = isNamed && !isOnCluster ? latestTrainedRun(source, terminal) : source;
   if (isNamed && (isOnCluster || localPath === undefined)) {
     for await (const found of fromCluster(request, step, terminal, env)) yield { job: source, ...found };
     return;
@@ -130,6 +131,17 @@ async function* checkpointsOf(
   for (const { job, files } of found) {
     if (!isNamed || job === source) yield { job, ...(await inStorage(files, step)) };
   }
+}
+
+/** The newest local run in which the job saved a checkpoint, or else its newest run. Warns if it skips one. */
+function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
+  const runs = runsOf(job, join(terminal.cwd, defaultDirectory));
+  const [latest] = runs;
+  const trained = runs.find((run) => hasCheckpoints(job, run));
+  if (trained === undefined || trained === latest) return latest;
+  const [skipped, used] = [latest!, trained].map((run) => displayPath(run, terminal.cwd));
+  terminal.writeError(`${job}: warning: its latest run, ${skipped}, has no checkpoint; using ${used} instead\n`);
+  return trained;
 }
 
 /** @param locations checkpoint files, or the directory of one job in S3 */
@@ -180,7 +192,10 @@ async function* fromCluster(
   } catch (error) {
     if (error instanceof ApiError) {
       const also = error.code === 404 ? `no local run has a job ${source}, and on ` : '';
-      throw new CommandError('BadInput', `${also}cluster ${access.context}: ${error.serverMessage}`, error);
+      // The API server names a missing job, but not a missing CRD.
+      const lacksCrd = error.code === 404 && error.serverMessage.includes('404 page not found');
+      const problem = lacksCrd ? 'Hayate is not installed' : error.serverMessage;
+      throw new CommandError('BadInput', `${also}cluster ${access.context}: ${problem}`, error);
     }
     if (!(error instanceof ExecError)) throw error;
     const advice = "for a cluster of hayate up, pass its directory instead, as in 'hayate export .hayate'";

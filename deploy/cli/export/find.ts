@@ -26,15 +26,7 @@ export function findCheckpoints(source: string, selector: CheckpointSelector): F
   const stats = statSync(source, { throwIfNoEntry: false });
   if (stats === undefined) throw new CommandError('BadInput', `no such file or directory: ${source}`);
   if (stats.isFile()) return [{ job: basename(source, '.safetensors'), files: [source] }];
-  const { work, volume } = runDirectory(source);
-  const jobs = namesIn(work).flatMap((namespace) =>
-    namesIn(join(work, namespace)).flatMap((job) => {
-      const uid = targetOf(join(work, namespace, job));
-      if (uid === undefined) return [];
-      const url = s3DirectoryOf(join(work, namespace, job), uid);
-      return [{ job, url, checkpoints: url === undefined ? checkpointsBelow(volume, uid) : [] }];
-    }),
-  );
+  const jobs = jobsOf(source);
   const all =
     jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: checkpointsBelow(source) }];
   const found = all.flatMap(({ job, url, checkpoints }) => {
@@ -45,7 +37,7 @@ export function findCheckpoints(source: string, selector: CheckpointSelector): F
     return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
   });
   if (found.length > 0) return found;
-  const advice = 'specify a run directory, checkpoint directory or checkpoint file';
+  const advice = "specify a job's name, a run directory, a checkpoint directory or a checkpoint file";
   throw noCheckpoint(
     source,
     all.flatMap(({ checkpoints }) => checkpoints),
@@ -82,15 +74,33 @@ export function noCheckpoint(source: string, files: readonly string[], selector:
   return new CommandError('BadInput', `${source} has ${problem}`);
 }
 
-/** Returns the latest run under `directory` that trained a job with this name, if any. */
-export function latestRunOf(job: string, directory: string): string | undefined {
+/** The runs under `directory` that had a job with this name, the newest first. */
+export function runsOf(job: string, directory: string): string[] {
   const runs = [directory, ...namesIn(join(directory, 'runs')).map((name) => join(directory, 'runs', name))];
   const found = runs.flatMap((run) => {
     const { work } = runDirectory(run);
     const links = namesIn(work).map((namespace) => lstatSync(join(work, namespace, job), { throwIfNoEntry: false }));
     return links.flatMap((link) => (link === undefined ? [] : [{ run, createdMs: link.mtimeMs }]));
   });
-  return found.toSorted((a, b) => b.createdMs - a.createdMs)[0]?.run;
+  return found.toSorted((a, b) => b.createdMs - a.createdMs).map(({ run }) => run);
+}
+
+/** False if the job has only evaluated a model in this run, or has failed before its first checkpoint. */
+export function hasCheckpoints(job: string, run: string): boolean {
+  return jobsOf(run).some((each) => each.job === job && (each.url !== undefined || each.checkpoints.length > 0));
+}
+
+/** The jobs of a run directory, each with its checkpoint files or its directory in S3. */
+function jobsOf(run: string) {
+  const { work, volume } = runDirectory(run);
+  return namesIn(work).flatMap((namespace) =>
+    namesIn(join(work, namespace)).flatMap((job) => {
+      const uid = targetOf(join(work, namespace, job));
+      if (uid === undefined) return [];
+      const url = s3DirectoryOf(join(work, namespace, job), uid);
+      return [{ job, url, checkpoints: url === undefined ? checkpointsBelow(volume, uid) : [] }];
+    }),
+  );
 }
 
 /** Lists checkpoints recursively, optionally only those of the job with `uid`. */

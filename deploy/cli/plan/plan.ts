@@ -1,7 +1,7 @@
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
-import { dryRunJob } from '../dry-run.ts';
+import { dryRunAtSize, dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
@@ -30,10 +30,16 @@ export async function plan(
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);
     const { prediction } = result;
-    const keep = checkpointsInPod(trainingJobSpec.parse(job.object.spec).checkpoint);
+    const { checkpoint, workers } = trainingJobSpec.parse(job.object.spec);
+    const keep = checkpointsInPod(checkpoint);
+    const { replicas, minReplicas = replicas } = workers;
+    const briefly = { ...options, isVerbose: false, scaling: undefined };
+    const atMinimum =
+      minReplicas < replicas ? await dryRunAtSize(minReplicas, job, command.configuration, briefly, signal) : undefined;
+    const minimum = atMinimum && (atMinimum.ok ? atMinimum.prediction : atMinimum.problem);
     const lines = command.json
-      ? [JSON.stringify(predictionEvent(prediction, keep))]
-      : [...predictionLines(prediction, keep), ''];
+      ? [JSON.stringify(predictionEvent(prediction, keep, minimum))]
+      : [...predictionLines(prediction, keep, minimum), ''];
     terminal.write(lines.map((line) => `${line}\n`).join(''));
   }
   return 0;

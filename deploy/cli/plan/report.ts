@@ -5,15 +5,16 @@ import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
 import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
 import { scalingEvents, scalingLines } from './scaling-report.ts';
-import { podRequestBytes, row, summaryLines } from './summary.ts';
+import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
-export function predictionLines(prediction: Prediction, keep = 0): string[] {
+export function predictionLines(prediction: Prediction, keep = 0, minimum?: MinimumSize): string[] {
   const { forecast, scaling, tradeOff, batchSize, ranks, workers, gpu } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
   return [
     ...(forecast === undefined ? [] : summaryLines(prediction, forecast)),
+    ...(minimum === undefined ? [] : [row('minimum', minimumSizeText(minimum))]),
     ...(padding === undefined ? [] : [row('padding', padding)]),
     row(
       'host',
@@ -153,7 +154,7 @@ function excludedMemory({ settings, engine, gpu, readAheadBytes }: Prediction): 
 }
 
 /** Formats a prediction for --json. */
-export function predictionEvent(prediction: Prediction, keep = 0): object {
+export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
   const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, hostBytes: _, ...rest } = others;
   return {
@@ -172,6 +173,9 @@ export function predictionEvent(prediction: Prediction, keep = 0): object {
       podRequestBytes: podRequestBytes(prediction),
     },
     ephemeralStorageBytes: diskBytes(prediction, keep),
+    ...(minimum !== undefined && {
+      atMinReplicas: typeof minimum === 'string' ? { problem: minimum } : predictionEvent(minimum, keep),
+    }),
     ...(scaling && { worlds: scalingEvents(scaling) }),
   };
 }

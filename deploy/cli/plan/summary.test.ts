@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
-import { summaryLines } from './summary.ts';
+import { minimumSizeText, summaryLines } from './summary.ts';
 
 const gib = 2 ** 30;
 const prediction = {
@@ -48,5 +48,13 @@ describe('summaryLines', () => {
   it('says if fewer workers need more host memory than a pod has', () => {
     const lines = summaryLines(prediction, { ...forecast, podMemoryBytes: 100 * gib });
     assert.match(lines[4]!, /1 worker would be faster.* A pod then needs 120Gi of host memory\.$/);
+  });
+});
+
+describe('minimumSizeText', () => {
+  it('says how an elastic job fits at its minimum, or why it does not', () => {
+    const text = minimumSizeText({ ...prediction, workers: 2, ranks: 16, forecast });
+    assert.match(text, /^chat fits on 2 workers with 8 × H100.* an update then takes about 12\.0 s$/);
+    assert.equal(minimumSizeText('no plan fits'), 'the job cannot run at workers.minReplicas: no plan fits');
   });
 });

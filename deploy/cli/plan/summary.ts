@@ -23,6 +23,16 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
   ];
 }
 
+/** The prediction for an elastic job at `workers.minReplicas`, or the reason why it cannot run at that size. */
+export type MinimumSize = Prediction | string;
+
+export function minimumSizeText(minimum: MinimumSize): string {
+  if (typeof minimum === 'string') return `the job cannot run at workers.minReplicas: ${minimum}`;
+  const forecast = minimum.forecast!;
+  const updateSeconds = forecast.computeSeconds + forecast.exposedSeconds;
+  return `${verdict(minimum, forecast)}; an update then takes about ${formatSeconds(updateSeconds)}`;
+}
+
 export function row(name: string, text: string): string {
   return `  ${name.padEnd(10)}${text}`;
 }
@@ -81,5 +91,6 @@ function fewerPodsText(
 ): string {
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const settings = `globalBatchSize: ${(globalBatchSize * pods) / workers} and gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  return `${count(pods, 'worker')} would be faster (${speedup}×): about ${formatSeconds(updateSeconds)} per update with ${settings}.`;
+  const comparison = speedup === '1.0' ? 'as fast' : `faster (${speedup}×)`;
+  return `${count(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per update with ${settings}.`;
 }
