@@ -103,6 +103,7 @@ function writeInputs(directory: string, changes: object, sequenceLength: number)
   const config = JSON.parse(readFileSync(path.join(root, 'test/gpu/qwen3-8b/config.json'), 'utf8'));
   writeFileSync(path.join(model, 'config.json'), JSON.stringify({ ...config, ...ids, ...changes }));
   cpSync(fixture('llama3/tokenizer.json'), path.join(model, 'tokenizer.json'));
+  writeFileSync(path.join(model, 'tokenizer_config.json'), JSON.stringify({ eos_token: '<eos>' }));
   writeFileSync(path.join(model, 'chat_template.jinja'), '{% for m in messages %}{{ m.content }}.{% endfor %}');
   const random = generator(1);
   const turn = (role: string, word: string) => ({

@@ -41,6 +41,7 @@ describe('the chat example with a small random model @gpu', function () {
     const model = path.join(directory, 'model');
     cpSync(fixture('gemma3'), model, { recursive: true });
     cpSync(fixture('llama3/tokenizer.json'), path.join(model, 'tokenizer.json'));
+    writeFileSync(path.join(model, 'tokenizer_config.json'), JSON.stringify({ eos_token: '<eos>' }));
     writeFileSync(path.join(model, 'chat_template.jinja'), '{% for m in messages %}{{ m.content }}.{% endfor %}');
     const config = JSON.parse(readFileSync(path.join(model, 'config.json'), 'utf8'));
     writeFileSync(path.join(model, 'config.json'), JSON.stringify({ ...config, max_position_embeddings: 128 }));
