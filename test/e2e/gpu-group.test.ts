@@ -117,7 +117,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
     const [expected, actual] = [full.reports[0]!.loss!, half.reports[0]!.loss!];
     assert.ok(actual !== expected && Math.abs(actual / expected - 1) < 0.05, `${actual}, but ${expected} in float32`);
     const share = bytesSent(half)[0]! / bytesSent(full)[0]!;
-    assert.ok(Math.abs(share - (isDryRun ? 1 : 0.5)) < 0.01, `sent ${share} times the bytes`);
+    assert.ok(Math.abs(share - 0.5) < 0.01, `sent ${share} times the bytes`);
   });
 
   it('equal those of an unsharded run within rounding if the optimizer is sharded, also after resuming', async () => {
