@@ -107,12 +107,10 @@ export function estimateSegmentBytes(
   }
   const end = calls.length + 1;
   for (const id of [...results, ...updates.map(({ value }) => value)]) read(id, end);
-  const peak = peakOf(buffers, end);
+  const resultSizes = results.map((id) => tensorBytes(typeOf(id)));
+  const peak = Math.max(peakOf(buffers, end), gpu ? peakBesideResults(buffers, resultSizes, end) : 0);
   const workspace = calls.some(isContraction) ? Math.min(maxWorkspaceBytes, Math.floor(peak / (gpu ? 2 : 16))) : 0;
-  return Math.max(
-    Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace,
-    results.reduce((sum, id) => sum + tensorBytes(typeOf(id)), 0),
-  );
+  return Math.max(Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace, sumOf(resultSizes));
 }
 
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
@@ -137,6 +135,18 @@ function isFused(call: Call): boolean {
   return (
     isFusible(call) || /^(ApplyOptimizer|SoftmaxCrossEntropyGrad|Slice|Concat|Identity|(Update)?Row)$/.test(call.kernel)
   );
+}
+
+const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
+
+/**
+ * XLA allocates all results before a segment starts, and lends each only to temporaries that fit into it. Larger ones,
+ * such as the logits, therefore add to all results, even to those that are written after them.
+ */
+function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
+  const largestResult = Math.max(0, ...resultSizes);
+  const tooLarge = buffers.filter(({ bytes }) => bytes > largestResult);
+  return tooLarge.length === 0 ? 0 : sumOf(resultSizes) + peakOf(tooLarge, end);
 }
 
 function peakOf(buffers: readonly Buffer[], end: number): number {
