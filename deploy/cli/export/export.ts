@@ -139,7 +139,8 @@ function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
   const [latest] = runs;
   const trained = runs.find((run) => hasCheckpoints(job, run));
   if (trained === undefined || trained === latest) return latest;
-  const [skipped, used] = [latest!, trained].map((run) => displayPath(run, terminal.cwd));
+  const skipped = displayPath(latest!, terminal.cwd);
+  const used = displayPath(trained, terminal.cwd);
   terminal.writeError(`${job}: warning: its latest run, ${skipped}, has no checkpoint; using ${used} instead\n`);
   return trained;
 }

@@ -70,7 +70,7 @@ const hiddenThinkEnd = '\ufdd1';
 /** A word that no template contains. Unlike the sentinel, it is never escaped. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** Each trained turn renders all messages before it. */
+/** Each trained turn renders all messages before it, and so may any message whose text is repeated. */
 const maxRenderedMessages = 1_000_000;
 /** Of all sequences of one chat, in characters. */
 const maxTotalLength = 4 * maxRowBytes;
@@ -161,7 +161,7 @@ export class ChatTemplate {
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
     const dialect = (this.#dialect ??= this.#probe(variables));
     const isAnswer = turns.map(({ message }) => message.role === 'assistant');
-    if (isAnswer.filter(Boolean).length * turns.length > maxRenderedMessages)
+    if (turns.length ** 2 / 2 > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
     // A template that never mentions `tool_calls` leaves them out.
     const firstLostCall = this.#readsToolCalls ? -1 : turns.findIndex(({ message }) => message.tool_calls);

@@ -156,6 +156,8 @@ describe('Chats and completions', () => {
     );
     const quoting = { role: 'user', content: `Why "${developer.content}"?` };
     await assert.rejects(open([{ messages: [developer, quoting, assistant] }], options), /leaves out message 1/);
+    const repeated = [...Array(2000).fill(user), assistant];
+    await assert.rejects(open([{ messages: repeated }], options), /too many messages \(2001\)/);
     const call = { role: 'assistant', content: null, tool_calls: [{ function: { name: 'f', arguments: {} } }] };
     await assert.rejects(open([{ messages: [user, call] }], options), /leaves out the tool_calls of message 2/);
     await open([{ messages: [user, { ...assistant, tool_calls: [] }] }], options);
