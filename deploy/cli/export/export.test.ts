@@ -17,13 +17,14 @@ import { dirname, join } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '@hayate/operator/kube/core.ts';
+import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { digestState } from '@hayate/worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
 import { exportModel } from '@hayate/worker/inspect/model.ts';
 import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
 import { findCheckpoints, runsOf, selectCheckpoints } from './find.ts';
-import { findOnVolume, hasEphemeralCheckpoints, readerPod, reconstructWorker } from './from-cluster.ts';
+import { findOnVolume, hasEphemeralCheckpoints, openVolume, readerPod, reconstructWorker } from './from-cluster.ts';
 
 describe('hayate export', () => {
   let root: string;
@@ -277,6 +278,53 @@ describe('hayate export', () => {
       readFileSync(join(root, 'model.safetensors')).subarray(-data.byteLength).equals(Buffer.from(data.buffer)),
     );
     assert.ok(bytes < data.byteLength + 4000, `${bytes} bytes`);
+  });
+
+  describe('through a worker whose pod is still Running', () => {
+    /** @param workerExecs how many commands the worker runs before it exits */
+    async function open(job: TrainingJob, workerExecs: number) {
+      const running = (pod: Pod): Pod => ({ ...pod, status: { phase: 'Running' } });
+      const worker = running(reconstructWorker(job));
+      const readers = new Map<string, Pod>();
+      const client = {
+        list: async () => ({ items: [worker] }),
+        create: async (_: unknown, pod: Pod) => readers.set(pod.metadata.name, running(pod)) && pod,
+        get: async (_: unknown, __: string, name: string) => readers.get(name),
+        delete: async (_: unknown, __: string, name: string) => readers.delete(name),
+      } as unknown as Parameters<typeof openVolume>[0];
+      let execsLeft = workerExecs;
+      const exec = async (pod: { name: string }, [command]: readonly string[]) => {
+        const isWorker = pod.name === worker.metadata.name;
+        if (isWorker && execsLeft-- <= 0) throw new ExecError('Unexpected server response: 500');
+        if (command === 'false') throw new ExecError('exit code 1');
+        return Buffer.from(isWorker ? 'worker' : 'reader');
+      };
+      const { run, close } = await openVolume(client, exec, job);
+      return { readers, close, run: async (command: string) => String(await run([command])) };
+    }
+    const persistent = () => jobWith({ volumeClaimName: 'data' });
+
+    for (const workerExecs of [0, 1, 3])
+      it(`continues in one reader pod if the worker exits after ${workerExecs} of 3 reads`, async () => {
+        const { readers, run, close } = await open(persistent(), workerExecs);
+        const servedBy = await Promise.all(['dd', 'dd', 'dd'].map(run));
+        assert.deepEqual(servedBy, ['reader', 'reader', 'reader'].fill('worker', 0, workerExecs));
+        assert.equal(readers.size, workerExecs < 3 ? 1 : 0);
+        await close();
+        assert.equal(readers.size, 0);
+      });
+
+    it('starts no reader pod for a command that fails in a live worker', async () => {
+      const { readers, run } = await open(persistent(), Infinity);
+      await assert.rejects(run('false'), /exit code 1/);
+      assert.equal(readers.size, 0);
+    });
+
+    it("starts no reader pod for checkpoints that were on the worker's own volume", async () => {
+      const { readers, run } = await open(jobWith({}), 0);
+      await assert.rejects(run('dd'), /500/);
+      assert.equal(readers.size, 0);
+    });
   });
 
   it("mounts the job's PVC if its pods are gone", () => {

@@ -6,13 +6,14 @@ import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
-import { ExecError } from '@hayate/operator/kube/exec.ts';
+import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
 import { describeExport, exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
+import { clusterProblem } from '../submit/problems.ts';
 import {
   type CheckpointSelector,
   type FoundCheckpoint,
@@ -184,7 +185,7 @@ async function* fromCluster(
       yield await inStorage([`${directory}/${job.metadata.uid}`], step);
       return;
     }
-    const { run, close } = await openVolume(client, kubeconfig, job);
+    const { run, close } = await openVolume(client, (pod, command) => execInPod(kubeconfig, pod, command), job);
     try {
       yield await findOnVolume(run, job, step);
     } finally {
@@ -192,11 +193,10 @@ async function* fromCluster(
     }
   } catch (error) {
     if (error instanceof ApiError) {
-      const also = error.code === 404 ? `no local run has a job ${source}, and on ` : '';
-      // The API server names a missing job, but not a missing CRD.
-      const lacksCrd = error.code === 404 && error.serverMessage.includes('404 page not found');
-      const problem = lacksCrd ? 'Hayate is not installed' : error.serverMessage;
-      throw new CommandError('BadInput', `${also}cluster ${access.context}: ${problem}`, error);
+      const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
+      const lookedLocally = request.context === undefined && request.namespace === undefined;
+      const also = error.code === 404 && lookedLocally ? `no local run has a job ${source}, and ` : '';
+      throw new CommandError('BadInput', `${also}${message}`, error);
     }
     if (!(error instanceof ExecError)) throw error;
     const advice = "for a cluster of hayate up, pass its directory instead, as in 'hayate export .hayate'";

@@ -8,7 +8,6 @@ import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Container, type Pod, podResource } from '@hayate/operator/kube/core.ts';
-import { execInPod } from '@hayate/operator/kube/exec.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
 import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
@@ -31,14 +30,22 @@ const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { c
 /** Runs a command in the pod that mounts the checkpoint volume, and returns its output. */
 type Run = (command: readonly string[]) => Promise<Buffer>;
 
+/** Runs a command in the first container of a pod, and returns its output. @throws ExecError */
+type Exec = (
+  pod: { namespace: string; name: string; container: string },
+  command: readonly string[],
+) => Promise<Buffer>;
+
+type PodClient = Pick<KubeClient, 'list' | 'get' | 'create' | 'delete'>;
+
 /**
- * Gives access to the checkpoint volume of a job until `close`. If worker 0 has terminated, a temporary pod mounts it.
- * @param client client for the same cluster as `kubeconfig`
+ * Gives access to the checkpoint volume of a job until `close`. Commands run in worker 0 while it is alive, and
+ * afterwards in a temporary reader pod. A command may run twice, so it must only read.
  * @throws CommandError or ApiError
  */
 export async function openVolume(
-  client: KubeClient,
-  kubeconfig: string,
+  client: PodClient,
+  exec: Exec,
   job: TrainingJob,
 ): Promise<{ run: Run; close: () => Promise<void> }> {
   const { namespace, name } = job.metadata;
@@ -48,12 +55,33 @@ export async function openVolume(
     const advice = 'set checkpoint.volumeClaimName to persist checkpoints (docs/guides/jobs.md)';
     throw new CommandError('BadInput', `the checkpoints of job ${name} were lost with its pod; ${advice}`);
   }
-  const { metadata, spec } = isRunning ? worker : await startReader(client, job, worker);
-  const container = spec.containers[0]?.name ?? defaultWorkerName;
+  const runIn = ({ metadata, spec }: Pod, command: readonly string[]) =>
+    exec({ namespace, name: metadata.name, container: spec.containers[0]?.name ?? defaultWorkerName }, command);
+  // The worker can exit at any time, and the kubelet reports that seconds later, so only an exec shows that it is alive.
+  const isWorkerAlive = () =>
+    runIn(worker, ['true']).then(
+      () => true,
+      () => false,
+    );
+  const isPersistent = checkpointsPersistent(worker, job.spec.checkpoint).status;
+  let reader = isRunning ? undefined : startReader(client, job, worker);
+  await reader;
   return {
-    run: (command) => execInPod(kubeconfig, { namespace, name: metadata.name, container }, command),
-    close: async () => {
-      if (!isRunning) await client.delete(podResource, namespace, metadata.name, { uid: metadata.uid as string });
+    async run(command) {
+      if (reader !== undefined) return runIn(await reader, command);
+      try {
+        return await runIn(worker, command);
+      } catch (error) {
+        if (!isPersistent || (await isWorkerAlive())) throw error;
+        reader ??= startReader(client, job, worker);
+        return runIn(await reader, command);
+      }
+    },
+    async close() {
+      // A reader that did not start is already deleted, and `run` has thrown its error.
+      const started = await reader?.catch(() => undefined);
+      if (started)
+        await client.delete(podResource, namespace, started.metadata.name, { uid: started.metadata.uid as string });
     },
   };
 }
@@ -90,7 +118,7 @@ export function hasEphemeralCheckpoints({ spec }: TrainingJob, worker: Pod): boo
   return hasVolume === true && !checkpointsPersistent(worker, spec.checkpoint).status;
 }
 
-async function workerOf(client: KubeClient, job: TrainingJob): Promise<Pod> {
+async function workerOf(client: PodClient, job: TrainingJob): Promise<Pod> {
   const { namespace, name } = job.metadata;
   const labelSelector = `${labels.job}=${name},${labels.workerIndex}=0`;
   const { items } = await client.list<Pod>(podResource, { namespace, labelSelector });
@@ -141,7 +169,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   };
 }
 
-async function startReader(client: KubeClient, job: TrainingJob, worker: Pod): Promise<Pod> {
+async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Promise<Pod> {
   const { namespace } = job.metadata;
   const created = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
   for (let seconds = 0; seconds < startSeconds; seconds++) {

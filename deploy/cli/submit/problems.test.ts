@@ -20,6 +20,8 @@ describe('clusterProblem', () => {
     assert.match(messageFor(403, 'exceeded quota: jobs=1'), /exceeds the quota of namespace team: exceeded quota/);
     assert.match(messageFor(404, 'namespaces "team" not found'), /kubectl --context lab create namespace team/);
     assert.match(messageFor(404, '404 page not found'), /Hayate is not installed there; docs\/guides\/install\.md/);
+    const missingJob = messageFor(404, 'trainingjobs.hayate.dev "moons" not found');
+    assert.equal(missingJob, 'namespace team of context lab has no TrainingJob moons');
     assert.equal(messageFor(422, 'bad', ['a is 1', 'b is 2']), 'TrainingJob moons was rejected: a is 1; b is 2');
   });
 

@@ -36,9 +36,11 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
       if (isQuotaExceeded(detail)) return `${kind} ${name} exceeds the quota of namespace ${namespace}: ${detail}`;
       return `permission denied in namespace ${namespace}: ${detail}. Ask for the role "edit" there, or choose another namespace with --namespace`;
     case 404:
-      return isNamespaceMissing(detail)
-        ? `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`
-        : `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
+      if (isNamespaceMissing(detail))
+        return `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`;
+      // The API server names a missing object, but not a missing CRD.
+      if (detail.includes(`"${name}"`)) return `namespace ${namespace} of context ${context} has no ${kind} ${name}`;
+      return `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:
       if (isImmutableFieldError(error)) return conflict(attempted, `--context ${context} --namespace ${namespace}`);
       return `${kind} ${name} was rejected: ${error.causes.flatMap(({ message }) => message ?? []).join('; ') || detail}`;
