@@ -39,8 +39,10 @@ export interface GroupedMatMul {
   /** Tokens × k. */
   rows: number;
   numGroups: number;
-  /** The features that are multiplied, and those of the result. For the gradient, those of its two operands. */
+  /** The height and width of a group's matrix. */
   features: readonly [number, number];
+  /** The size of a row of `x`. */
+  inputFeatures: number;
   isGradient: boolean;
 }
 
@@ -53,7 +55,8 @@ export function groupedMatMulOf(
   const isGradient = kernel === 'GroupedLinearGrad';
   const [numGroups, height, width] = shapeOf((isGradient ? outputs[0] : inputs['weights']) as number) as number[];
   const rows = elementsOf(shapeOf(inputs['groups'] as number));
-  return { rows, numGroups: numGroups!, features: [height!, width!], isGradient };
+  const inputFeatures = shapeOf(inputs['x'] as number).at(-1)!;
+  return { rows, numGroups: numGroups!, features: [height!, width!], inputFeatures, isGradient };
 }
 
 /** What the lowering of a grouped matmul computes and stores. */
@@ -62,12 +65,12 @@ export interface BlockedWork {
   macs: number;
   /** The elements of the copies of rows and matrices. On a CPU, those of one block of each size. */
   temporaries: number;
-  /** The part of them that XLA shares between matmuls with the same weights and groups: a GPU's copies of matrices. */
-  sharedTemporaries: number;
+  /** The part of them that copies one operand. On a GPU, matmuls with that operand and the same groups share it. */
+  sharedCopies: { weights: number; x: number };
 }
 
 export function blockedWork(
-  { rows, numGroups, features, isGradient }: GroupedMatMul,
+  { rows, numGroups, features, inputFeatures, isGradient }: GroupedMatMul,
   device: 'cpu' | 'gpu',
 ): BlockedWork {
   const matrix = features[0] * features[1];
@@ -75,7 +78,7 @@ export function blockedWork(
   if (device === 'cpu') {
     const { large } = cpuBlockRows(rows, numGroups);
     const macs = Math.min(numGroups, rows) * large * matrix;
-    return { macs, temporaries: 2 * (large * perRow + matrix), sharedTemporaries: 0 };
+    return { macs, temporaries: 2 * (large * perRow + matrix), sharedCopies: { weights: 0, x: 0 } };
   }
   const { blockRows, maxExtraBlocks } = gpuBlocking(rows, numGroups);
   const allRows = (numGroups + maxExtraBlocks) * blockRows;
@@ -85,6 +88,6 @@ export function blockedWork(
   return {
     macs: (allRows + summedRows) * matrix,
     temporaries: allRows * perRow + extraMatrices,
-    sharedTemporaries: isGradient ? 0 : extraMatrices,
+    sharedCopies: { weights: isGradient ? 0 : extraMatrices, x: allRows * inputFeatures },
   };
 }

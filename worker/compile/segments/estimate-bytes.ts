@@ -61,17 +61,19 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
-  /** By weights and groups. They stay alive from a grouped matmul to that of its backward pass. */
-  const sharedBlocks = new Map<string, Buffer>();
+  /** By operand and groups. A copy stays alive from a grouped matmul to those of its backward pass. */
+  const operandCopies = new Map<string, Buffer>();
   const allocateBlocks = ({ inputs, outputs }: Call, grouped: GroupedMatMul, stage: number) => {
-    const { temporaries, sharedTemporaries } = blockedWork(grouped, gpu ? 'gpu' : 'cpu');
+    const { temporaries, sharedCopies } = blockedWork(grouped, gpu ? 'gpu' : 'cpu');
     const bytesPerElement = elementBytes[typeOf(outputs[0]!).type];
-    allocate((temporaries - sharedTemporaries) * bytesPerElement, stage);
-    const key = JSON.stringify([inputs['weights'], inputs['groups']]);
-    const shared = sharedBlocks.get(key) ?? allocate(sharedTemporaries * bytesPerElement, stage).reads[0]!;
-    shared.first = Math.min(shared.first, stage);
-    shared.last = Math.max(shared.last, stage);
-    sharedBlocks.set(key, shared);
+    allocate((temporaries - sharedCopies.weights - sharedCopies.x) * bytesPerElement, stage);
+    for (const [operand, elements] of Object.entries(sharedCopies)) {
+      const key = JSON.stringify([operand, inputs[operand], inputs['groups']]);
+      const copy = operandCopies.get(key) ?? allocate(elements * bytesPerElement, stage).reads[0]!;
+      copy.first = Math.min(copy.first, stage);
+      copy.last = Math.max(copy.last, stage);
+      operandCopies.set(key, copy);
+    }
   };
 
   const returned = new Set(results);
