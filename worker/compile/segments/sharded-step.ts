@@ -258,34 +258,49 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   ): { group: WeightGroup; gather: AllGather } {
     const isFrozen = weights[0]!.variable === undefined;
     const quantizedBits = isFrozen ? undefined : this.#options.quantizedBits;
+    const isQuantized = quantizedBits !== undefined;
     const packing = layOut(weights, this.#axesOf(weights[0]!.variable));
     const layer = Math.min(...weights.map((weight) => weight.layer));
-    const perUpdateLevels: readonly Axis['level'][] = policies[this.#options.kind].perUpdate;
-    const buffers = packing.axes.toReversed().map((axis) => {
-      const bucket = { phase: 'all-gather', layer, parts: [] } as const;
-      const holdsMasterWeights = quantizedBits !== undefined && axis.level === 'betweenPods';
-      // Only the prologue all-gathers the master weights, so a step repeats their collective 0 times.
-      if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
-      const keepsContents = perUpdateLevels.includes(axis.level);
-      return this.#buffers.add(packing, axis, bucket, type, keepsContents ? undefined : region);
-    });
-    const perUpdate = buffers.filter(({ axis }) => perUpdateLevels.includes(axis.level));
-    const perUse = buffers.slice(perUpdate.length);
+    const { perUpdate, perUse } = this.#addGatherBuffers({ packing, type, layer }, region, isQuantized);
     const group = { packing, type, layer, segment, workingCopy: perUpdate.at(-1)?.value, perUse };
     this.#forwardGroups.push(group);
 
-    const shardType = quantizedBits === undefined ? type : 'f32';
+    const shardType = isQuantized ? 'f32' : type;
     const rowOfShards = (copies: ShardCopies) => packedShardsOf({ packing, type: shardType }, copies);
-    const refresh = gatherStages(this.#outliner, perUpdate, rowOfShards, true);
-    this.prologue.push(...refresh.flat());
-    const use = stagesOfUse(this.#outliner, group);
+    const workingCopyStages = gatherStages(this.#outliner, perUpdate, rowOfShards, true);
+    this.prologue.push(...workingCopyStages.flat());
+    const useStages = stagesOfUse(this.#outliner, group);
+
     const timing = { segment, neededBy: segment };
-    if (isFrozen) return { group, gather: { ...timing, stages: joinStages(refresh, use), startsEarly: false } };
-    const update =
-      quantizedBits === undefined
-        ? joinStages([[this.#updateShards(weights, layer)]], refresh)
-        : this.#quantizedUpdate(group, weights, perUpdate, quantizedBits);
-    return { group, gather: { ...timing, stages: joinStages(update, use), startsEarly: perUpdate.length > 0 } };
+    if (isFrozen)
+      return { group, gather: { ...timing, stages: joinStages(workingCopyStages, useStages), startsEarly: false } };
+    const updateStages = isQuantized
+      ? this.#quantizedUpdate(group, weights, perUpdate, quantizedBits)
+      : joinStages([[this.#updateShards(weights, layer)]], workingCopyStages);
+    const stages = joinStages(updateStages, useStages);
+    return { group, gather: { ...timing, stages, startsEarly: perUpdate.length > 0 } };
+  }
+
+  /**
+   * Adds one all-gather buffer for each axis of a group, first the one between pods. Those that are filled `perUpdate`
+   * keep their contents, and those that are filled `perUse` share the memory of `region`.
+   */
+  #addGatherBuffers(
+    { packing, type, layer }: Pick<WeightGroup, 'packing' | 'type' | 'layer'>,
+    region: string,
+    isQuantized: boolean,
+  ): { perUpdate: ShardedBuffer[]; perUse: ShardedBuffer[] } {
+    const perUpdateLevels: readonly Axis['level'][] = policies[this.#options.kind].perUpdate;
+    const isPerUpdate = ({ level }: Axis) => perUpdateLevels.includes(level);
+    const buffers = packing.axes.toReversed().map((axis) => {
+      const bucket = { phase: 'all-gather', layer, parts: [] } as const;
+      const holdsMasterWeights = isQuantized && axis.level === 'betweenPods';
+      // Only the prologue all-gathers the master weights, so a step repeats their collective 0 times.
+      if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
+      return this.#buffers.add(packing, axis, bucket, type, isPerUpdate(axis) ? undefined : region);
+    });
+    const perUpdate = buffers.filter(({ axis }) => isPerUpdate(axis));
+    return { perUpdate, perUse: buffers.slice(perUpdate.length) };
   }
 
   #updateShards(weights: readonly Weight[], layer: number): Action {

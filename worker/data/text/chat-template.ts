@@ -34,6 +34,11 @@ export interface LabelledText {
 export type TemplateTokens = Pick<Tokenizer, 'eosTokenId' | 'stopTokenIds' | 'specialTokens'>;
 type Variables = Chat['variables'];
 
+interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
+  /** The message of each turn, in the form that the template reads. */
+  messages: readonly Message[];
+}
+
 interface Generation {
   prompt: string;
   /** Ends with a stop token, and perhaps white space. */
@@ -160,30 +165,20 @@ export class ChatTemplate {
    */
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
     const dialect = (this.#dialect ??= this.#probe(variables));
-    const isAnswer = turns.map(({ message }) => message.role === 'assistant');
     if (turns.length ** 2 / 2 > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
-    // A template that never mentions `tool_calls` leaves them out.
-    const firstLostCall = this.#readsToolCalls ? -1 : turns.findIndex(({ message }) => message.tool_calls);
-    const messages = turns.map(({ message }) => inDialect(message, dialect));
+    const chat = { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
     const sequences: LabelledText[] = [];
     /** The number of messages up to and including the latest trained answer. */
     let coveredMessages = 0;
     let totalLength = 0;
     let suffix = '';
-    for (const [answer, { message, isTrained }] of turns.entries()) {
-      if (!isAnswer[answer] || !isTrained) continue;
-      if (firstLostCall >= 0 && firstLostCall <= answer)
-        throw leftOut(`the tool_calls of message ${firstLostCall + 1}`);
-      const generation = this.#generation(messages, answer, message, variables);
+    for (const [answer, turn] of turns.entries()) {
+      if (!isAnswer(turn) || !turn.isTrained) continue;
+      this.#checkToolCalls(turns, answer);
+      const generation = this.#generation(chat.messages, answer, turn.message, variables);
       const { prompt, completion } = generation;
-      const offsetInPrompt = (index: number) =>
-        this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
-      for (let index = coveredMessages; index < answer; index++) {
-        // The sentinel costs a rendering, but also finds a message that the template has escaped or edited.
-        const isKept = isAnswer[index] || occursVerbatim(turns, index, answer, prompt) || offsetInPrompt(index) >= 0;
-        if (!isKept) throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
-      }
+      this.#checkPrompt(chat, coveredMessages, answer, prompt);
 
       const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences[sequences.length - 1]!.text);
       const continued = continuesLast ? sequences.pop()! : { text: '', spans: [] };
@@ -192,25 +187,48 @@ export class ChatTemplate {
         if (firstLabelled === answer) return prompt.length;
         if (firstLabelled === 0) return 0;
         if (continuesLast && firstLabelled === coveredMessages) return continued.text.length;
-        return Math.max(0, offsetInPrompt(firstLabelled));
+        return Math.max(0, this.#offsetInPrompt(chat, firstLabelled, answer));
       };
       const text = prompt + completion;
       sequences.push({ text, spans: [...continued.spans, [labelStart(), text.length]] });
+
       totalLength += text.length - continued.text.length;
       if (totalLength > maxTotalLength)
         throw new Error(`the chat's sequences exceed ${maxTotalLength / 2 ** 20} MiB; divide it`);
       coveredMessages = answer + 1;
       suffix = generation.suffix;
     }
+
     const last = sequences.at(-1);
-    if (last === undefined || isAnswer.includes(true, coveredMessages)) return sequences;
-    // What follows the last answer stays, as in transformers.
-    const whole = coveredMessages === turns.length ? last.text + suffix : this.render(messages, variables);
-    if (!beginsWith(whole, last.text)) return sequences;
-    if (trainsAllRoles && turns.slice(coveredMessages).every(({ isTrained }) => isTrained))
-      last.spans.push([last.text.length, whole.length]);
-    last.text = whole;
-    return sequences;
+    const trailingTurns = turns.slice(coveredMessages);
+    if (last === undefined || trailingTurns.some(isAnswer)) return sequences;
+    // The text after the last answer stays, as in transformers.
+    const wholeText = trailingTurns.length === 0 ? last.text + suffix : this.render(chat.messages, variables);
+    const isTrained = trainsAllRoles && trailingTurns.every((turn) => turn.isTrained);
+    return sequences.with(-1, extendedTo(wholeText, last, isTrained));
+  }
+
+  /** Throws if a message up to `answer` calls a tool, and the template never mentions `tool_calls`. */
+  #checkToolCalls(turns: readonly Turn[], answer: number): void {
+    if (this.#readsToolCalls) return;
+    const firstCall = turns.findIndex(({ message }) => message.tool_calls);
+    if (firstCall >= 0 && firstCall <= answer) throw leftOut(`the tool_calls of message ${firstCall + 1}`);
+  }
+
+  /** Throws if the prompt of the turn `answer` lacks a message of another role, from message `first` on. */
+  #checkPrompt(chat: ChatInDialect, first: number, answer: number, prompt: string): void {
+    const { turns } = chat;
+    for (let index = first; index < answer; index++) {
+      if (isAnswer(turns[index]!) || occursVerbatim(turns, index, answer, prompt)) continue;
+      // The sentinel costs a rendering, but also finds a message that the template has escaped or edited.
+      if (this.#offsetInPrompt(chat, index, answer) < 0)
+        throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
+    }
+  }
+
+  /** Where the text of message `index` begins in the prompt of the turn `answer`, or -1 if it is left out. */
+  #offsetInPrompt({ messages, variables }: ChatInDialect, index: number, answer: number): number {
+    return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
 
   /** Tries the ways to render message `at` until one keeps all of `original`. */
@@ -341,6 +359,15 @@ function includesText(text: string, part: string): boolean {
   return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
 }
 
+const isAnswer = ({ message }: Turn) => message.role === 'assistant';
+
+/** The sequence with the rest of `text`. It stays as it is if the template has rewritten its part of `text`. */
+function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean): LabelledText {
+  if (!beginsWith(text, sequence.text)) return sequence;
+  const rest: Span = [sequence.text.length, text.length];
+  return { text, spans: isRestTrained ? [...sequence.spans, rest] : sequence.spans };
+}
+
 /** Whether the prompt of the turn `answer` has the text of message `index`, and no other message has it too. */
 function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
   const text = turns[index]!.message.content.trim();
@@ -351,7 +378,7 @@ function occursVerbatim(turns: readonly Turn[], index: number, answer: number, p
 
 /** The index of the first of the trained messages of other roles that directly precede the turn `answer`. */
 function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
-  const interrupts = ({ message, isTrained }: Turn) => message.role === 'assistant' || !isTrained;
+  const interrupts = (turn: Turn) => isAnswer(turn) || !turn.isTrained;
   return turns.slice(0, answer).findLastIndex(interrupts) + 1;
 }
 
