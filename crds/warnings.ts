@@ -43,7 +43,13 @@ export function knownReason(reason: string): WarningReason {
 }
 
 interface JobSettings {
-  communication: { algorithm: string; quantization?: string | undefined; gradientPrecision?: string | undefined };
+  communication: {
+    algorithm: string;
+    quantization?: string | undefined;
+    gradientPrecision?: string | undefined;
+    /** Only in a worker's config. */
+    replacedGradientPrecision?: string | undefined;
+  };
   device: string;
   pods: number;
 }
@@ -58,7 +64,8 @@ export function ignoredSettings(
     messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
   if (communication.quantization !== undefined && pods === 1)
     messages.push('communication.quantization has no effect with one pod, whose ranks exchange float32 gradients');
-  if (communication.quantization !== undefined && communication.gradientPrecision === 'BFloat16')
+  const gradientPrecision = communication.replacedGradientPrecision ?? communication.gradientPrecision;
+  if (communication.quantization !== undefined && gradientPrecision === 'BFloat16')
     messages.push('communication.gradientPrecision has no effect beside communication.quantization; remove it');
   if (variableNames.includes('HAYATE_NCCL_COLLECTIVES'))
     messages.push("HAYATE_NCCL_COLLECTIVES has no effect, since GPUs always use NCCL's collectives; unset it");

@@ -34,6 +34,8 @@ const workerCommunication = communication
   .unwrap()
   .extend({
     gradientPrecision: z.enum([...gradientPrecision.unwrap().options, ...quantization.unwrap().options]).optional(),
+    /** The job's own `gradientPrecision`, if `quantization` has replaced it. Rank 0 warns that it has no effect. */
+    replacedGradientPrecision: gradientPrecision,
   })
   .prefault({});
 

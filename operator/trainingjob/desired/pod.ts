@@ -135,6 +135,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     communication: {
       ...communication,
       gradientPrecision: communication.quantization ?? communication.gradientPrecision,
+      replacedGradientPrecision: communication.quantization && communication.gradientPrecision,
     },
     memory,
     checkpoint,
