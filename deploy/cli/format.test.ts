@@ -1,8 +1,13 @@
 import assert from 'node:assert/strict';
 import { formatBytes, formatSeconds } from '@hayate/worker/format.ts';
-import { displayPath } from './format.ts';
+import { displayPath, memoryRequest } from './format.ts';
 
 describe('human-readable numbers', () => {
+  it('are rounded up in a resource request, to whole GiB if it is large', () => {
+    const requests = [1, 1024, 1025, 8192, 8193, 148_992].map((mebibytes) => memoryRequest(mebibytes * 2 ** 20));
+    assert.deepEqual(requests, ['256Mi', '1Gi', '1280Mi', '8Gi', '9Gi', '146Gi']);
+  });
+
   it('have about three digits and a unit', () => {
     assert.deepEqual([0, 999, 1024, 1_048_575, 5e9].map(formatBytes), [
       '0 B',

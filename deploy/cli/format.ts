@@ -46,9 +46,10 @@ export function table(rows: readonly (readonly string[])[]): string[] {
   });
 }
 
-/** A Kubernetes quantity, rounded up to a multiple of 256 MiB. */
+/** A Kubernetes quantity, rounded up to a multiple of 256 MiB, and above 8 GiB to whole GiB. */
 export function memoryRequest(bytes: number): string {
-  const mebibytes = 256 * Math.ceil(bytes / 2 ** 28);
+  const stepMebibytes = bytes > 8 * 2 ** 30 ? 1024 : 256;
+  const mebibytes = stepMebibytes * Math.ceil(bytes / 2 ** 20 / stepMebibytes);
   return mebibytes % 1024 === 0 ? `${mebibytes / 1024}Gi` : `${mebibytes}Mi`;
 }
 

@@ -57,7 +57,7 @@ export async function openVolume(
   }
   const runIn = ({ metadata, spec }: Pod, command: readonly string[]) =>
     exec({ namespace, name: metadata.name, container: spec.containers[0]?.name ?? defaultWorkerName }, command);
-  // The worker can exit at any time, and the kubelet reports that seconds later, so only an exec shows that it is alive.
+  // Only an exec shows that the worker is alive, because the kubelet reports its exit seconds later.
   const isWorkerAlive = () =>
     runIn(worker, ['true']).then(
       () => true,
