@@ -185,6 +185,11 @@ describe('compiling for a GPU without one @e2e @linux', function () {
   for (const [title, model, fields] of [
     ['Qwen3-30B-A3B with LoRA on 8', 'qwen3-30b-a3b', loraOnOneNode],
     ['Qwen3-30B-A3B in full on 32', 'qwen3-30b-a3b', ['training.globalBatchSize=128']],
+    [
+      'Qwen3-30B-A3B in full with Int4 on 32',
+      'qwen3-30b-a3b',
+      ['training.globalBatchSize=128', 'communication.quantization=Int4'],
+    ],
     ['GLM-4.5-Air with LoRA on 8', 'glm-4.5-air', loraOnOneNode],
   ] as const)
     it(`fits ${title} H100 @long`, async () => {
