@@ -87,7 +87,7 @@ describe('predictionLines', () => {
 
   it('shows the world size if workers have several ranks', () => {
     const nodes = text({ ...onGpu, ranks: 16, batchSize: 8 });
-    assert.match(nodes, /request 9728Mi of memory per pod/);
+    assert.match(nodes, /request 10Gi of memory per pod/);
     assert.match(
       nodes,
       /batch +2 workers with 16 ranks, each 8 of 128 samples per step\n[^]* predicted peak per rank\n/,

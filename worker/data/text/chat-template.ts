@@ -205,7 +205,7 @@ export class ChatTemplate {
     // The text after the last answer stays, as in transformers.
     const wholeText = trailingTurns.length === 0 ? last.text + suffix : this.render(chat.messages, variables);
     const isTrained = trainsAllRoles && trailingTurns.every((turn) => turn.isTrained);
-    return sequences.with(-1, extendedTo(wholeText, last, isTrained));
+    return [...sequences.slice(0, -1), extendedTo(wholeText, last, isTrained)];
   }
 
   /** Throws if a message up to `answer` calls a tool, and the template never mentions `tool_calls`. */
