@@ -206,24 +206,26 @@ describe('hayate export', () => {
     assert.deepEqual(selectCheckpoints(files, 8), []);
   });
 
-  it('uses a reader pod with the volumes of worker 0, but without its GPUs or command', () => {
+  it('uses a reader pod with the checkpoint volume of worker 0, but without its other volumes, GPUs or command', () => {
     const worker = {
       metadata: { name: 'vgg-w0-a1' },
       spec: {
-        volumes: [{ name: 'data' }],
+        volumes: [{ name: 'data' }, { name: 'program', configMap: { name: 'deleted' } }],
         containers: [
           {
             name: 'worker',
             image: 'w:1',
             command: ['train'],
             resources: { limits: { 'nvidia.com/gpu': 1 } },
-            volumeMounts: [{ name: 'data', mountPath: '/volume' }],
+            volumeMounts: [
+              { name: 'data', mountPath: '/volume' },
+              { name: 'program', mountPath: '/program' },
+            ],
           },
         ],
       },
     } as unknown as Pod;
-    const job = { metadata: { name: 'vgg', namespace: 'vision', uid: 'u' } } as TrainingJob;
-    const { spec, metadata } = readerPod(job, worker, 'x1');
+    const { spec, metadata } = readerPod(jobWith({}), worker, 'x1');
     const [container] = spec.containers;
     assert.equal(metadata.name, 'vgg-export-x1');
     assert.deepEqual(spec['volumes'], [{ name: 'data' }]);
@@ -282,13 +284,12 @@ describe('hayate export', () => {
 
   describe('through a worker whose pod is still Running', () => {
     /** @param workerExecs how many commands the worker runs before it exits */
-    async function open(job: TrainingJob, workerExecs: number) {
-      const running = (pod: Pod): Pod => ({ ...pod, status: { phase: 'Running' } });
-      const worker = running(reconstructWorker(job));
+    async function open(job: TrainingJob, workerExecs: number, readerStatus: Pod['status'] = { phase: 'Running' }) {
+      const worker = { ...reconstructWorker(job), status: { phase: 'Running' } };
       const readers = new Map<string, Pod>();
       const client = {
         list: async () => ({ items: [worker] }),
-        create: async (_: unknown, pod: Pod) => readers.set(pod.metadata.name, running(pod)) && pod,
+        create: async (_: unknown, pod: Pod) => readers.set(pod.metadata.name, { ...pod, status: readerStatus }) && pod,
         get: async (_: unknown, __: string, name: string) => readers.get(name),
         delete: async (_: unknown, __: string, name: string) => readers.delete(name),
       } as unknown as Parameters<typeof openVolume>[0];
@@ -313,6 +314,15 @@ describe('hayate export', () => {
         await close();
         assert.equal(readers.size, 0);
       });
+
+    it('names an image that the reader pod cannot pull, and deletes the pod', async () => {
+      const state = { waiting: { reason: 'ErrImagePull', message: 'no such host' } };
+      const status = { phase: 'Pending', containerStatuses: [{ name: 'reader', state }] };
+      const { readers, run, close } = await open(persistent(), 0, status);
+      await assert.rejects(run('dd'), /did not start: ErrImagePull: no such host; check that .* busybox:stable$/);
+      assert.equal(readers.size, 0);
+      await close();
+    });
 
     it('starts no reader pod for a command that fails in a live worker', async () => {
       const { readers, run } = await open(persistent(), Infinity);

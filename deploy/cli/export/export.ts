@@ -130,7 +130,7 @@ async function* checkpointsOf(
   }
   const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
   for (const { job, files } of found) {
-    if (!isNamed || job === source) yield { job, ...(await inStorage(files, step)) };
+    if (!isNamed || job === source) yield { job, ...(await inStorage(job, files, step)) };
   }
 }
 
@@ -147,9 +147,16 @@ function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
 }
 
 /** @param locations checkpoint files, or the directory of one job in S3 */
-async function inStorage(locations: string[], step: CheckpointSelector): Promise<Omit<Checkpoints, 'job'>> {
+async function inStorage(
+  job: string,
+  locations: string[],
+  step: CheckpointSelector,
+): Promise<Omit<Checkpoints, 'job'>> {
   const [first] = locations as [string];
-  const files = first.endsWith('.safetensors') || !isS3Url(first) ? locations : (await findInS3(first, step))[0]!.files;
+  if (first.endsWith('.safetensors') || !isS3Url(first)) return { files: locations, load: loadModel, isStored };
+  const all = (await jobsAt(first)).flatMap(({ files }) => files);
+  const files = selectCheckpoints(all, step);
+  if (files.length === 0) throw noCheckpoint(`job ${job} in ${first}`, all, step);
   return { files, load: loadModel, isStored };
 }
 
@@ -182,7 +189,7 @@ async function* fromCluster(
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) {
-      yield await inStorage([`${directory}/${job.metadata.uid}`], step);
+      yield await inStorage(source, [`${directory}/${job.metadata.uid}`], step);
       return;
     }
     const { run, close } = await openVolume(client, (pod, command) => execInPod(kubeconfig, pod, command), job);

@@ -2,14 +2,18 @@ import { randomBytes } from 'node:crypto';
 import { posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { volumePath } from '@hayate/crds/checkpoint.ts';
-import { credentialsMount } from '@hayate/crds/credentials.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Container, type Pod, podResource } from '@hayate/operator/kube/core.ts';
-import { checkpointsPersistent, withCheckpointVolume } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
+import {
+  checkpointsPersistent,
+  volumeAt,
+  withCheckpointVolume,
+} from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
+import { stuckContainer } from '@hayate/operator/trainingjob/restart.ts';
 import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
@@ -134,13 +138,14 @@ export function reconstructWorker({ metadata: { name, namespace, uid }, spec }: 
   return withCheckpointVolume(asWorker, 0, spec.checkpoint);
 }
 
-/** An idle pod with the image and volumes of `worker`. It is owned by the job. */
+/** An idle pod with the image and the checkpoint volume of `worker`. It is owned by the job. */
 export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
   const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
   const { volumes, imagePullSecrets, securityContext: podSecurity, serviceAccountName, tolerations } = worker.spec;
-  // The reader does not need the job's Secret, which may have been deleted.
-  const isNeeded = (volume: { name: string }) => volume.name !== credentialsMount.volume;
+  // The reader mounts no other volume, since the job's Secrets, ConfigMaps and claims may have been deleted.
+  const checkpointVolume = volumeAt(worker, posix.resolve(volumePath, job.spec.checkpoint.directory));
+  const isNeeded = (volume: { name: string }) => volume.name === checkpointVolume?.name;
   const owner = { apiVersion: `${resource.group}/${resource.version}`, kind: 'TrainingJob', name, uid };
   return {
     apiVersion: 'v1',
@@ -169,18 +174,26 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   };
 }
 
+/** @throws CommandError, after deleting the pod, if it does not start */
 async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Promise<Pod> {
   const { namespace } = job.metadata;
-  const created = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
+  let pod = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
+  const { name, uid } = pod.metadata;
   for (let seconds = 0; seconds < startSeconds; seconds++) {
-    const pod = await client.get<Pod>(podResource, namespace, created.metadata.name);
+    pod = await client.get<Pod>(podResource, namespace, name);
     if (pod.status?.phase === 'Running') return pod;
-    if (pod.status?.phase === 'Failed') break;
+    if (pod.status?.phase === 'Failed' || stuckContainer(pod) !== undefined) break;
     await sleep(1000);
   }
-  await client.delete(podResource, namespace, created.metadata.name, { uid: created.metadata.uid as string });
-  throw new CommandError(
-    'BadInput',
-    `checkpoint reader pod ${created.metadata.name} did not start within ${startSeconds} s; see kubectl get events`,
-  );
+  await client.delete(podResource, namespace, name, { uid: uid as string });
+  throw new CommandError('BadInput', `checkpoint reader pod ${name} did not start: ${startProblemOf(pod)}`);
+}
+
+function startProblemOf(pod: Pod): string {
+  const stuck = stuckContainer(pod);
+  if (stuck !== undefined) return `${stuck.reason}: ${stuck.message}; check that the nodes can run ${stuck.image}`;
+  const unscheduled = pod.status?.conditions?.find(({ type, status }) => type === 'PodScheduled' && status === 'False');
+  const cause = pod.status?.message ?? unscheduled?.message ?? `it is ${pod.status?.phase ?? 'Pending'}`;
+  const { namespace, name } = pod.metadata;
+  return `${cause}; see kubectl events --namespace ${namespace} --for pod/${name}`;
 }

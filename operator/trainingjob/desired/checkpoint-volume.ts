@@ -90,7 +90,8 @@ function isOfPod({ emptyDir, ephemeral }: Volume): boolean {
   return emptyDir !== undefined || ephemeral !== undefined;
 }
 
-function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
+/** The volume on which the worker container has `checkpointPath`, if any. */
+export function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
   const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
   const [nearest] = mounts
     .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
