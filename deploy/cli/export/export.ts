@@ -184,8 +184,15 @@ async function* fromCluster(
     random: () => terminal.random(),
     userAgent: 'hayate-export',
   });
+  const explainLookup = (error: unknown): never => {
+    if (!(error instanceof ApiError)) throw error;
+    const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
+    const lookedLocally = request.context === undefined && request.namespace === undefined;
+    const also = error.code === 404 && lookedLocally ? `no local run has a job ${source}, and ` : '';
+    throw new CommandError('BadInput', `${also}${message}`, error);
+  };
   try {
-    const stored = await client.get<TrainingJob>(resource, namespace, source);
+    const stored = await client.get<TrainingJob>(resource, namespace, source).catch(explainLookup);
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) {
@@ -199,12 +206,8 @@ async function* fromCluster(
       await close();
     }
   } catch (error) {
-    if (error instanceof ApiError) {
-      const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
-      const lookedLocally = request.context === undefined && request.namespace === undefined;
-      const also = error.code === 404 && lookedLocally ? `no local run has a job ${source}, and ` : '';
-      throw new CommandError('BadInput', `${also}${message}`, error);
-    }
+    if (error instanceof ApiError)
+      throw new CommandError('BadInput', `cannot read the volume of job ${source}: ${error.serverMessage}`, error);
     if (!(error instanceof ExecError)) throw error;
     const advice = "for a cluster of hayate up, pass its directory instead, as in 'hayate export .hayate'";
     throw new CommandError('BadInput', `${error.message}; ${advice}`, error);

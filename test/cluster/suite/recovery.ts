@@ -61,27 +61,52 @@ describe('A job with persistent checkpoints', () => {
     assert.deepEqual(others, []);
   };
 
-  before(async () => {
-    await apply({
+  const applyPrograms = () =>
+    apply({
       apiVersion: 'v1',
       kind: 'ConfigMap',
       metadata: { name: 'programs', namespace: 'default' },
       data: { 'small.ts': readFileSync(path.join(programs, 'small.ts'), 'utf8') },
     });
+
+  before(async () => {
+    await applyPrograms();
     await start('undisturbed');
     undisturbed = (await waitForSuccess('undisturbed')).progress?.weightsDigest;
     assert.ok(undisturbed);
   });
 
-  it('can be exported after it has finished', async () => {
+  const assertExports = async (name: string): Promise<void> => {
     const directory = await mkdtemp(path.join(tmpdir(), 'hayate-exported-'));
     try {
-      const printed = await run('npx', ['hayate', 'export', 'undisturbed', '--output', directory]);
+      const printed = await run('npx', ['hayate', 'export', name, '--output', directory]);
       assert.match(printed, new RegExp(`after ${steps} steps`));
-      const { format } = JSON.parse(readFileSync(path.join(directory, 'undisturbed', 'model.json'), 'utf8'));
+      const { format } = JSON.parse(readFileSync(path.join(directory, name, 'model.json'), 'utf8'));
       assert.equal(format, 'layers-model');
     } finally {
       await rm(directory, { recursive: true });
+    }
+  };
+
+  // One test, because the hooks delete the job after it.
+  it('can be exported after it has finished, also without its ConfigMap, unless a quota forbids it', async () => {
+    await assertExports('undisturbed');
+
+    await kubectl('wait', '--for=jsonpath={.status.phase}=Succeeded', 'pod/undisturbed-w0-a1', '--timeout=5m');
+    await kubectl('delete', 'configmap', 'programs');
+    try {
+      await assertExports('undisturbed');
+    } finally {
+      await applyPrograms();
+    }
+
+    await kubectl('create', 'quota', 'no-pods', '--hard=pods=0');
+    try {
+      await kubectl('wait', '--for=jsonpath={.status.hard.pods}=0', 'quota/no-pods', '--timeout=5m');
+      const refusal = /cannot read the volume of job undisturbed: pods .* exceeded quota/;
+      await assert.rejects(assertExports('undisturbed'), refusal);
+    } finally {
+      await kubectl('delete', 'quota', 'no-pods');
     }
   });
 
