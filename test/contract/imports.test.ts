@@ -25,7 +25,7 @@ const pure = [
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|elastic|failure|phases)\//,
-  /^worker\/engine\/(engine|attention-choice|block-quantization|gpu-models|grouped-blocks|tensor|kernel-call|computation|updates|nf4|generated\/nf4|random|window)\.ts$/,
+  /^worker\/engine\/(engine|attention-choice|block-quantization|device-memory|gpu-models|grouped-blocks|tensor|kernel-call|computation|updates|nf4|generated\/nf4|random|window)\.ts$/,
   /^worker\/engine\/xla\/lowering\/(?!testing)/,
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|weight-names)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
@@ -176,6 +176,7 @@ describe('import rules', () => {
   it('lets the CLI import only a small interface of the worker, types included', () => {
     const imports = sources.filter(({ file }) => file.startsWith('deploy/cli/')).flatMap((source) => source.imports);
     assert.deepEqual([...new Set(imports.filter((target) => target.startsWith('worker/')))].sort(), [
+      'worker/engine/device-memory.ts',
       'worker/engine/gpu-models.ts',
       'worker/engine/install/prepare.ts',
       'worker/format.ts',

@@ -114,14 +114,13 @@ export async function withInt4(planner: Planner, chosen: Candidate): Promise<Can
  * @param best the candidate that comes closest
  */
 export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
-  const { machine, target } = planner;
+  const { machine, capacityBytes } = planner;
   const { deviceBytes: budgetBytes } = machine;
   // A candidate within the budget can only have been refused for its storage.
   if (best.deviceBytes <= budgetBytes) {
     const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
     return `${problem}; ${sharedStorageAdvice}`;
   }
-  const { capacityBytes = Infinity } = target;
   const remedies = [...(await shardingRemedies(planner)), ...modelRemedies(planner, best)];
   return describeRefusal({ smallest: best, budgetBytes, capacityBytes, isEstimate, remedies });
 }

@@ -9,6 +9,7 @@ import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
+import { allowancesOf, type MemoryAccount } from '../engine/device-memory.ts';
 import { computationOf, type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { formatBytes } from '../format.ts';
@@ -24,14 +25,14 @@ import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
 import type { Candidate } from './budget/estimate.ts';
-import { peakBytes } from './budget/peak.ts';
+import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
 import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
-import type { PlannerOptions } from './plan-builder.ts';
+import type { CompiledPlan, PlannerOptions } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
@@ -113,6 +114,8 @@ export interface CompiledTraining {
   plan: Plan;
   update: ModelledUpdate;
   machine: Machine;
+  /** Set if the plan has a pool on a GPU. */
+  memoryAccount: MemoryAccount | undefined;
   /** Only on rank 0. */
   rivalry: Rivalry | undefined;
   strategy: Strategy;
@@ -172,7 +175,18 @@ export async function planTraining(
   const model = { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) };
   request.onTraced?.({ initializers, model });
   const chosen = await choosePlan(planner, request.choices);
-  const { globalNormBytes, evaluation, notes, note, estimate, rival, isStored, peakBytes: _, ...planned } = chosen;
+  const {
+    globalNormBytes,
+    evaluation,
+    notes,
+    note,
+    estimate,
+    rival,
+    isStored,
+    peakBytes: _,
+    poolBytes,
+    ...planned
+  } = chosen;
   const { machine, estimator } = planner;
   const hasRival = estimate !== undefined && rival !== undefined && (request.rank ?? 0) === 0;
   const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
@@ -182,6 +196,7 @@ export async function planTraining(
   return {
     ...planned,
     machine,
+    memoryAccount: poolBytes === undefined ? undefined : memoryAccountOf(planner, chosen, poolBytes),
     rivalry: hasRival ? { machine, chosen: await contender(estimate), rival: await contender(rival) } : undefined,
     optimizer,
     optimizerCosts: optimizerCosts({
@@ -213,6 +228,12 @@ export async function planTraining(
         },
       }),
   };
+}
+
+function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, poolBytes: number): MemoryAccount {
+  const gpu = target.memory!;
+  const plan = { peakBytes: compiled.peakBytes, collectiveBytes: communicationBytes(compiled.graph) };
+  return { totalBytes: gpu.totalBytes, poolBytes, ...plan, ...allowancesOf(gpu, machine) };
 }
 
 /** Compiles another forward pass with the weights of a training step, such as that of a smaller validation batch. */
@@ -267,6 +288,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
     planHash: planHash(training),
     predictedPeakBytes: peakBytes(training),
+    memoryAccount: training.memoryAccount,
     choices: [...training.notes, ...training.optimizerCosts],
     stockPeakBytes: comparesWithStock ? await stockPeakBytes({ ...request, example: training.data.example }) : 0,
     engine: request.engine.name,

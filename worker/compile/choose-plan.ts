@@ -6,7 +6,7 @@ import { ConfigurationError } from '../program/program-error.ts';
 import { explainRefusal } from './alternatives.ts';
 import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
-import { describeChoice } from './budget/report.ts';
+import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { type CompiledPlan, computationsOf } from './plan-builder.ts';
 import type { Planner } from './planner.ts';
@@ -14,6 +14,8 @@ import type { Planner } from './planner.ts';
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
 interface Choice {
   strategy: Strategy;
+  /** Of the compiled plan. */
+  peakBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
   note?: string | undefined;
   /** The strategy that `Auto` might prefer at another bandwidth. */
@@ -22,7 +24,11 @@ interface Choice {
   estimate?: Candidate | undefined;
 }
 
-type ChosenPlan = CompiledPlan & Choice & { isStored?: true };
+interface ChosenPlan extends CompiledPlan, Choice {
+  /** Set if a pool was reserved for the plan. */
+  poolBytes?: number | undefined;
+  isStored?: true;
+}
 
 /**
  * Compiles the best plan that fits the machine.
@@ -30,7 +36,7 @@ type ChosenPlan = CompiledPlan & Choice & { isStored?: true };
  * @throws ConfigurationError if no plan fits, with the smallest budget and what would help
  */
 export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<ChosenPlan> {
-  const { search, builder, machine, target } = planner;
+  const { search, builder, machine, target, request } = planner;
   const { onlyStrategy } = search;
   if (onlyStrategy !== undefined) return await builder.compile(onlyStrategy);
 
@@ -46,14 +52,15 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const stored = await store?.get(key);
     if (stored !== undefined) {
       const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      plan = { ...choice, ...(await compile(choice.strategy)), isStored: true };
+      const poolBytes = request.reservePool?.(choice.peakBytes);
+      plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
-      if (plan.peakBytes <= machine.deviceBytes) return plan;
+      if (plan.peakBytes <= Math.min(machine.deviceBytes, poolBytes ?? Infinity)) return plan;
       plan = undefined;
     }
     const found = await searchAndCompile(planner, compile);
     await store?.put(key, Buffer.from(JSON.stringify(found.choice)));
-    plan = { ...found.choice, ...found.plan };
+    plan = { ...found.choice, ...found.plan, poolBytes: found.poolBytes };
     return plan;
   } finally {
     // Executables are unloaded only now, so that each candidate reuses those that it shares with earlier ones.
@@ -65,10 +72,9 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
 async function searchAndCompile(
   planner: Planner,
   compile: (strategy: Strategy) => Promise<CompiledPlan>,
-): Promise<{ plan: CompiledPlan; choice: Choice }> {
-  const { search, machine, target } = planner;
+): Promise<{ plan: CompiledPlan; choice: Choice; poolBytes: number | undefined }> {
+  const { search, machine, target, request, capacityBytes } = planner;
   const { deviceBytes: budgetBytes, worldSize, ranksPerPod } = machine;
-  const { capacityBytes = Infinity, isEstimate = false } = target;
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
@@ -77,18 +83,24 @@ async function searchAndCompile(
   const estimated = await search.choose(budgetBytes);
   const wholeDevice = { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) };
   if (!canRun(estimated, wholeDevice)) throw await refusal(estimated, true);
-  const { chosen, ...plan } = await fitBudget(search, budgetBytes, compile);
+
+  const poolBytes = request.reservePool?.(Math.min(estimated.deviceBytes, budgetBytes));
+  const limitBytes = Math.min(budgetBytes, poolBytes ?? Infinity);
+  const { chosen, ...plan } = await fitBudget(search, budgetBytes, compile, limitBytes);
   const verified = { ...chosen, deviceBytes: plan.peakBytes, residentBytes: plan.plan.baseBytes };
-  if (!canRun(verified, machine)) throw await refusal(verified, isEstimate);
+  if (!canRun(verified, machine)) throw await refusal(verified, target.isEstimate === true);
+  if (plan.peakBytes > limitBytes)
+    throw new ConfigurationError([describeSmallPool(plan.peakBytes, limitBytes)], 'memoryBudget');
 
   const fastest = await search.choose(Infinity);
   const choice = {
     strategy: chosen.strategy,
-    note: chosen === fastest ? undefined : describeChoice(budgetBytes, fastest, chosen),
+    peakBytes: plan.peakBytes,
+    note: chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
     rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
     estimate: chosen,
   };
-  return { plan, choice };
+  return { plan, choice, poolBytes };
 }
 
 /** A SHA-256 of everything that the search depends on. */

@@ -2,7 +2,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { Graph, Node, Repeats } from '../graph/graph.ts';
 import { blocksPerSegment } from '../graph/partition.ts';
 import type { Plan } from '../memory/plan.ts';
-import type { Estimate } from './budget/estimate.ts';
+import { type Estimate, updateSeconds } from './budget/estimate.ts';
 import { withAllocatorMargin } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { stateHostBytes, stepHostBytes } from './host-memory.ts';
@@ -34,6 +34,9 @@ interface Sample {
 
 /** A strategy's figures are the weighted sum of those of its samples. The weights add up to 1. */
 type Samples = readonly { weight: number; sample: Sample }[];
+
+/** Eight links of NDR InfiniBand, as in a DGX H100. */
+const fastBitsPerSecond = 8 * 400e9;
 
 export class Estimator {
   readonly #builder: PlanBuilder;
@@ -73,6 +76,13 @@ export class Estimator {
   /** What it takes to estimate the time of a strategy on other links. The strategy must apply. */
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
+  }
+
+  /** See `CostModel`. */
+  async secondsOnFastNetwork(strategy: Strategy): Promise<number> {
+    const { machine } = this.#builder;
+    const link = { ...machine.link, bitsPerSecond: Math.max(machine.link.bitsPerSecond, fastBitsPerSecond) };
+    return updateSeconds(timeOfUpdate(await this.updates(strategy), { ...machine, link }));
   }
 
   async #samplesOf(strategy: Strategy): Promise<Samples | undefined> {

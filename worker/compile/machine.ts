@@ -2,6 +2,7 @@ import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import type { Link } from '../communication/schedule/cost.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
+import type { MemoryOptions } from './plan-target.ts';
 import type { PodRanks } from './planned-sharding.ts';
 import type { KernelWork } from './recomputation/costs.ts';
 
@@ -39,11 +40,9 @@ export interface Speeds {
 export type LinkOverrides = { [Figure in keyof Link]?: number | undefined };
 
 /** The part of a {@link Machine} that a job's spec states. */
-export interface MachineOptions {
+export interface MachineOptions extends MemoryOptions {
   /** Defaults to one rank. */
   ranks?: PodRanks;
-  /** The limit for the predicted peak of a rank. By default there is none. */
-  budgetBytes?: number | undefined;
   /** `communication.bandwidth`. */
   bitsPerSecond?: number | undefined;
   /** Replaces figures of the link. */

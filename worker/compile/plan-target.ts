@@ -1,6 +1,15 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
-import { type Compiler, computationOf, type Engine, type EngineSettings } from '../engine/engine.ts';
-import { allocatorFraction, type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
+import { capacityOf, defaultBudgetOf, type GpuMemory, poolBytesOf, type Ranks } from '../engine/device-memory.ts';
+import {
+  type Compiler,
+  computationOf,
+  type Engine,
+  EngineError,
+  type EngineSettings,
+  type MemoryPool,
+} from '../engine/engine.ts';
+import { type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
+import { formatBytes } from '../format.ts';
 import type { Graph, Node, Value } from '../graph/graph.ts';
 import { estimateSegmentBytes } from './segments/estimate-bytes.ts';
 
@@ -12,8 +21,8 @@ export interface PlanTarget {
   compiler?: Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> | undefined;
   /** Undefined for CPUs, and for a GPU of an unknown model. */
   gpu?: GpuModel | undefined;
-  /** The limit of a GPU's allocator. */
-  capacityBytes?: number | undefined;
+  /** Undefined for CPUs, and if the memory is unlimited. */
+  memory?: GpuMemory | undefined;
   /** `bytesOf` does not come from the engine. */
   isEstimate?: boolean;
 }
@@ -23,21 +32,48 @@ export function targetOf(engine: Engine): PlanTarget {
     bytesOf: (graph) => nodeBytes(engine, graph),
     compiler: engine.compiler,
     gpu: engine.allReduce && gpuModelOf(engine.allReduce.device),
-    capacityBytes: engine.deviceMemory()?.limit || undefined,
+    memory: engine.compiler?.pool?.gpu,
   };
 }
 
+export interface MemoryOptions {
+  /** The limit for the predicted peak of a rank. By default there is none. */
+  budgetBytes?: number | undefined;
+  /**
+   * Sizes a GPU's pool for a plan, before that is compiled. Returns the pool's size, which is at least `peakBytes`.
+   * @throws EngineError `outOfMemory` if other processes hold too much of the GPU
+   */
+  reservePool?: ((peakBytes: number) => number) | undefined;
+}
+
+/** XLA needs a little memory just to open the GPU. */
+const minPoolBytes = 64 * 2 ** 20;
+
 /**
- * Resolves `memory.budget`. The default is 90 % of the GPU, of which the allocator may use 95 %, and none on a CPU.
- * Ranks that share a GPU have lower allocator limits. No budget exceeds that limit.
+ * Resolves `memory.budget`. There is no default on a CPU, and no budget exceeds the capacity of a GPU.
+ * @param pool is reserved for the plan. Without it, the pool is only sized, as on a GPU that is otherwise free.
  */
-export function budgetBytesOf(
+export function memoryOptionsOf(
   { budget }: { budget?: string | undefined },
-  { capacityBytes }: PlanTarget,
-): number | undefined {
-  const bytes = parseQuantity(budget);
-  if (capacityBytes === undefined) return bytes;
-  return Math.min(capacityBytes, bytes ?? Math.floor((capacityBytes * 90) / 95));
+  { memory }: PlanTarget,
+  ranks: Ranks,
+  pool?: MemoryPool,
+): MemoryOptions {
+  const requestedBytes = parseQuantity(budget);
+  if (memory === undefined) return { budgetBytes: requestedBytes };
+  const budgetBytes = Math.min(capacityOf(memory, ranks), requestedBytes ?? defaultBudgetOf(memory, ranks));
+  const reservePool = (peakBytes: number) => {
+    const freeBytes = pool?.freeBytes();
+    // A budget that the user has set is all available to the plan, even if its estimate is too low.
+    const plannedBytes = requestedBytes === undefined ? peakBytes : budgetBytes;
+    const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityOf(memory, ranks, freeBytes)));
+    const poolBytes = pool?.reserve(wantedBytes) ?? wantedBytes;
+    if (poolBytes >= peakBytes) return poolBytes;
+    const sizes = `only ${formatBytes(freeBytes!)} of the GPU's ${formatBytes(memory.totalBytes)} are free`;
+    const problem = `the plan needs ${formatBytes(peakBytes)}, but ${sizes}, which leaves a pool of ${formatBytes(poolBytes)}`;
+    throw new EngineError('outOfMemory', `${problem}; end the GPU's other processes, or set a lower memory.budget`);
+  };
+  return { budgetBytes, reservePool };
 }
 
 /** Sizes the nodes of a step without compiling them. */
@@ -68,8 +104,8 @@ export function estimatedTarget(
   if (!isCompiled) return eager;
   const computeCapability = settings.device === 'cpu' ? 0 : (gpu?.computeCapability ?? 9);
   const compiler = { settings, computeCapability, compile: () => Promise.resolve([]), unload: () => {} };
-  const capacityBytes = gpu && Math.floor(allocatorFraction * gpu.memoryBytes);
-  return { ...eager, compiler, gpu, capacityBytes, bytesOf: estimatedBytes({ ...eager, compiler }) };
+  const memory = gpu && { totalBytes: gpu.memoryBytes };
+  return { ...eager, compiler, gpu, memory, bytesOf: estimatedBytes({ ...eager, compiler }) };
 }
 
 /** Peak bytes that `engine` allocates while running a node of `graph`. */

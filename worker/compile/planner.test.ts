@@ -5,7 +5,7 @@ import { fromConfig } from '../hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import { type BuildRequest, hostBytes, hostMemoryProblem, planTraining } from './build.ts';
-import { budgetBytesOf, estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
+import { estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
 import { Planner } from './planner.ts';
 
 const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
@@ -111,7 +111,7 @@ describe('Planner', function () {
 
   it('does not suggest a budget that exceeds the GPU', async () => {
     await assert.rejects(
-      plan({ budgetBytes: 2 ** 20 }, { ...gpu, capacityBytes: 2 ** 21 }),
+      plan({ budgetBytes: 2 ** 20 }, { ...gpu, memory: { totalBytes: 2 ** 36, limitBytes: 2 ** 21 } }),
       /; a rank can allocate at most 2\.00 MiB, so use a larger GPU/,
     );
   });
@@ -189,12 +189,5 @@ describe('Planner', function () {
       hostBytes(sharded, worldSize) - hostBytes(replicated, 1),
       (3 / worldSize - 3 + 1 / layers) * weightBytes,
     );
-  });
-});
-
-describe('budgetBytesOf', () => {
-  it('defaults to 90 % of a GPU, and never exceeds the allocator limit', () => {
-    const budgets = [undefined, '1k', '1M'].map((budget) => budgetBytesOf({ budget }, { ...gpu, capacityBytes: 9500 }));
-    assert.deepEqual(budgets, [9000, 1000, 9500]);
   });
 });

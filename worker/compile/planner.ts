@@ -1,3 +1,4 @@
+import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { needsExample } from '../graph/loss/objective.ts';
@@ -24,6 +25,8 @@ export class Planner {
   readonly target: PlanTarget;
   readonly traces: Traces;
   readonly machine: Machine;
+  /** The largest budget that a rank can have, or infinity. */
+  readonly capacityBytes: number;
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
@@ -50,13 +53,14 @@ export class Planner {
     this.target = target;
     this.traces = traces;
     this.machine = machineOf(request, device === 'gpu' ? (target.gpu ?? defaultGpu) : undefined, precision);
+    this.capacityBytes = target.memory ? capacityOf(target.memory, this.machine) : Infinity;
     this.builder = new PlanBuilder(request, target, traces, this.machine);
     this.estimator = new Estimator(this.builder);
     this.microBatchObstacle = microBatchObstacleOf(request, traces);
     const { training, optimizer } = traces;
     const model = { graph: training.graph, optimizer, allowsMicroBatches: this.microBatchObstacle === undefined };
     const options = shardingOptions(request, model, target);
-    this.search = new ShardingSearch(options, (strategy) => this.estimator.estimate(strategy), this.machine);
+    this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
   /** The planner of the same program and batch per rank with other options, or for a target that traces alike. */

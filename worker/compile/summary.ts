@@ -3,6 +3,7 @@ import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Layer, Operation } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
+import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
@@ -18,6 +19,8 @@ export interface BuildSummary {
   /** Hash of the graph and memory plan. Must match across ranks. */
   planHash: string;
   predictedPeakBytes: number;
+  /** Undefined on CPUs. */
+  memoryAccount?: MemoryAccount | undefined;
   /** Human-readable notes on the choices made for this rank's device and on the cost of the optimizer options. */
   choices: readonly string[];
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */

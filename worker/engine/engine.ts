@@ -1,6 +1,7 @@
 import type { Transfer as TimedTransfer } from '../communication/transfer-times.ts';
 import type { Level, Phase } from '../communication/types.ts';
 import type { CommunicationBuffer, Computation, ElementType } from './computation.ts';
+import type { GpuMemory } from './device-memory.ts';
 import type { KernelCall } from './kernel-call.ts';
 import type { DType, Handle, HostData } from './tensor.ts';
 import type { Updates } from './updates.ts';
@@ -118,6 +119,8 @@ export interface Compiler {
   readonly settings: EngineSettings;
   /** For example 9.0. It is 0 on the CPU. */
   readonly computeCapability: number;
+  /** Undefined on the CPU. */
+  readonly pool: MemoryPool | undefined;
   /**
    * Must complete before the engine runs or sizes these computations. Compiles on other threads.
    * @returns notes for the user, such as an attention that cuDNN cannot fuse
@@ -126,8 +129,6 @@ export interface Compiler {
   compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
   /** Frees the executables of computations that will not run, unless other computations share them. */
   unload(computations: Iterable<Computation>): void;
-  /** Reserves contiguous device memory for the planned peak, which limits fragmentation. */
-  reserve(bytes: number): void;
   /** Page-locks host memory until the engine is disposed, so that a GPU copies to it directly. Throws EngineError. */
   pin(memory: Uint8Array): void;
   /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
@@ -140,7 +141,20 @@ export interface Compiler {
   overwrite(buffer: Handle, data: Float32Array): void;
 }
 
-/** GPU allocator statistics in bytes, including alignment and library workspaces. */
+/** The memory from which XLA allocates on a GPU. A process has one pool, until it exits. */
+export interface MemoryPool {
+  readonly gpu: GpuMemory;
+  /** The GPU's memory that no process holds. */
+  freeBytes(): number;
+  /**
+   * Allocates the pool as one region, unless the process has one. If the engine is used first, its pool grows in
+   * regions of doubling size instead, which only suits work without a plan.
+   * @returns the size of the process's pool
+   */
+  reserve(bytes: number): number;
+}
+
+/** GPU allocator statistics in bytes, including alignment, library workspaces and the buffers of collectives. */
 export interface DeviceMemory {
   inUse: number;
   /** Highest `inUse` since {@link Diagnostics.resetPeak}. */
@@ -148,7 +162,10 @@ export interface DeviceMemory {
   limit: number;
   /** The largest single allocation. */
   largest: number;
+  /** What the pool has taken from the driver. */
   reserved: number;
+  /** What the driver has left, as of at most a second ago. */
+  free: number;
 }
 
 /** Instrumentation for tests, benchmarks and reports. Training does not depend on it. */
@@ -223,8 +240,11 @@ export interface DeviceAllReduce {
    * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;
-  /** Makes later executions wait for the bucket's collectives. The host and direct downloads do not wait. */
-  join(bucket: number): void;
+  /**
+   * Makes later executions wait for the bucket's collectives. The host and direct downloads do not wait.
+   * @param isTimed whether the wait counts towards {@link waitedSeconds}
+   */
+  join(bucket: number, isTimed?: boolean): void;
   /** Starts the all-reduce of a bucket of at most 1,024 host values. It bypasses the compute stream. */
   startFromHost(bucket: number, values: Float32Array): void;
   /** Blocks until the sums of {@link startFromHost} have arrived. Throws like {@link check}. */
@@ -234,7 +254,7 @@ export interface DeviceAllReduce {
    * arrays of the same sizes. It blocks, and throws like {@link check}.
    */
   broadcast(arrays: readonly Uint8Array[]): void;
-  /** Exposed communication: seconds per step that the GPU stalls in {@link join}. Sampled periodically. */
+  /** Exposed communication: the seconds that the GPU has stalled in timed joins since the previous call. */
   waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;

@@ -1,8 +1,5 @@
 import type { EngineSettings } from './engine.ts';
 
-/** The share of a GPU's memory that XLA may allocate. The rest is for the CUDA context, kernels and NCCL. */
-export const allocatorFraction = 0.95;
-
 /** The published figures of a kind of GPU. */
 export interface GpuModel {
   /** As `hayate plan --gpu` takes it. */

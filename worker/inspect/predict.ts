@@ -20,7 +20,7 @@ import {
 } from '../compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../compile/executable-cache.ts';
 import { readAheadBytes } from '../compile/host-memory.ts';
-import { budgetBytesOf, estimatedTarget, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
+import { estimatedTarget, memoryOptionsOf, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { remediesOf } from '../compile/update-operations.ts';
 import { totalSteps } from '../data/epochs.ts';
@@ -156,17 +156,15 @@ async function predictOn(
     const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
     onActivity('tracing the model');
     let plans = 0;
+    const podRanks = { worldSize: ranks, ranksPerPod: workers.processesPerWorker };
     const request = {
       program,
       example: data?.example ?? (targets && { x: {}, ...targets }),
       parameters,
-      ...buildOptionsOf(
-        { ...spec, pod: podResourcesOf(spec) },
-        { worldSize: ranks, ranksPerPod: workers.processesPerWorker },
-      ),
+      ...buildOptionsOf({ ...spec, pod: podResourcesOf(spec) }, podRanks),
       link,
       // An estimate must not reject a job that the workers could run.
-      budgetBytes: checksInputs && isEstimate ? undefined : budgetBytesOf(memory, target),
+      ...(checksInputs && isEstimate ? {} : memoryOptionsOf(memory, target, podRanks)),
       onEstimate: () => onActivity(`planning the step, ${++plans} plan${plans === 1 ? '' : 's'} estimated`),
       compilation: compileOptions(job.name, env, onActivity),
     };
@@ -312,8 +310,8 @@ export function devicelessTarget(settings: EngineSettings, gpu: GpuModel, env: E
       (sum, id) => sum + tensorBytes(computation.values[id]!),
       compiler.scratchBytes(computation),
     );
-  const { capacityBytes } = estimatedTarget(settings, true, gpu);
-  return { compiler, capacityBytes, bytesOf: () => oncePerNode((node) => bytesOf(computationOf(node))) };
+  const memory = { totalBytes: gpu.memoryBytes };
+  return { compiler, gpu, memory, bytesOf: () => oncePerNode((node) => bytesOf(computationOf(node))) };
 }
 
 /** The engine that a worker of this job would use. */
@@ -353,6 +351,7 @@ export function predictMemory(planned: Planned) {
     layers: graph.layerCount,
     peakBytes: peakBytes(planned),
     baseBytes: plan.baseBytes,
+    memoryAccount: planned.memoryAccount,
     peakAt:
       moreBytes > 0
         ? `validation, which needs ${formatBytes(moreBytes)} more than a step`

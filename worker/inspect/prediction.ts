@@ -3,6 +3,7 @@ import type { PredictedWorld } from '../communication/schedule/predict-world.ts'
 import type { FewerPods } from '../compile/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
 import type { LinkOverrides } from '../compile/machine.ts';
+import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
 
@@ -44,6 +45,8 @@ export interface Prediction {
   peakBytes: number;
   /** The part of the peak that is always in use: weights, optimizer state, constants and gradient buffers. */
   baseBytes: number;
+  /** Unset on CPUs. */
+  memoryAccount?: MemoryAccount | undefined;
   /** Description of the operation at which the peak occurs. */
   peakAt: string;
   /** Host memory to request for one rank. */

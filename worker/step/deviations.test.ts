@@ -16,7 +16,7 @@ const graph: Graph = {
   outputs: [],
   layerCount: 1,
 };
-const device = (peak: number): DeviceMemory => ({ inUse: 0, peak, limit: 80 * gib, largest: 0, reserved: 0 });
+const device = (peak: number): DeviceMemory => ({ inUse: 0, peak, limit: 80 * gib, largest: 0, reserved: 0, free: 0 });
 const quiet = { peakBytes: gib, device: undefined };
 
 describe('Deviations', () => {

@@ -30,8 +30,9 @@ export interface GradientReducer {
   submit(bucket: number, isTimed?: boolean): void;
   /**
    * Makes later kernels see the reduced bucket. Returns the seconds that this thread blocked. Throws AllReduceError.
+   * @param isTimed whether a GPU's wait counts towards {@link waitedSeconds}
    */
-  await(bucket: number): number;
+  await(bucket: number, isTimed?: boolean): number;
   /** Timing of an awaited bucket's all-reduce. On a GPU it is available only if submitted with `isTimed`. */
   transferOf(bucket: number): Transfer | undefined;
   /** For an eager engine, after `await`. */
@@ -180,8 +181,8 @@ export class DeviceReducer implements GradientReducer {
       this.#endPass(this.#schedule);
   }
 
-  await(bucket: number): number {
-    this.#allReduce.join(bucket);
+  await(bucket: number, isTimed = false): number {
+    this.#allReduce.join(bucket, isTimed);
     return 0;
   }
 

@@ -19,6 +19,8 @@ export interface StepContext {
   reader: (handle: Handle, which: number) => Reading;
   /** Called after each event, any of which may have blocked. */
   afterEvent?: () => void;
+  /** Set for training steps. The waits of validation and of the prologue are not exposed communication. */
+  timesWaits?: boolean;
   seed: number;
   rank: number;
 }

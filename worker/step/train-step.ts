@@ -77,8 +77,8 @@ const handlers: {
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 
   // The next step applies each reduced bucket just before it uses those weights.
-  await: ({ bucket }, { reducer }, { result }) => {
-    result.exposedSeconds += reducer.await(bucket);
+  await: ({ bucket }, { reducer, timesWaits }, { result }) => {
+    result.exposedSeconds += reducer.await(bucket, timesWaits);
   },
   update: (event, { optimizer, reducer }, { step }) =>
     optimizer.update(event.variable, reducer.reducedGradient(event), step - 1, event.first, event.pass),

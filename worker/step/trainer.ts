@@ -1,6 +1,6 @@
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { takeShards } from '../checkpoint/state-buffer.ts';
-import { communicationBytes, peakBytes } from '../compile/budget/peak.ts';
+import { peakBytes } from '../compile/budget/peak.ts';
 import { globalBatchSizeOf } from '../compile/build.ts';
 import { stateLayout } from '../compile/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
@@ -41,6 +41,7 @@ export class Trainer {
   /** How long the last step waited for its all-reduce, if it drained the pipeline. */
   drainMs: number | undefined;
   readonly #request: RunRequest;
+  readonly #stepContext: StepContext;
   readonly #batches: AsyncIterator<PreparedBatch>;
   readonly #shard: DataShard & StepRange & { globalBatchSize: number };
   /** Follows the feeds of each batch, if the step has padding. */
@@ -65,8 +66,6 @@ export class Trainer {
     const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed } = training.request;
-    // A GPU allocates the buffers of its collectives outside this pool, so they must still fit next to it.
-    engine.compiler?.reserve(peakBytes(training) - communicationBytes(graph));
     const held = takeShards(state, stateLayout(training, { rank }));
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
     const ledger = openLedger(engine, graph, weights, rank);
@@ -84,6 +83,7 @@ export class Trainer {
       constrain: (variable, step) => this.#constraints.apply(variable, step),
       afterEvent: () => this.#pollInFlight(),
     };
+    this.#stepContext = { ...this.context, timesWaits: true };
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
     this.#recordings = openRecordings(request);
@@ -133,9 +133,9 @@ export class Trainer {
     this.#recordings?.ended(step, shouldDrain || accumulates);
     const exposedBefore = current.exposedSeconds;
     if (this.#skipper !== undefined) {
-      current.exposedSeconds += this.#skipper.endStep(this.context, step, accumulates, current.loss as Reading);
+      current.exposedSeconds += this.#skipper.endStep(this.#stepContext, step, accumulates, current.loss as Reading);
     } else if (shouldDrain) {
-      current.exposedSeconds += trainStep(training.plan.drain, this.context, [], step).exposedSeconds;
+      current.exposedSeconds += trainStep(training.plan.drain, this.#stepContext, [], step).exposedSeconds;
     }
     this.drainMs = shouldDrain ? 1000 * (current.exposedSeconds - exposedBefore) : undefined;
     this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
@@ -200,7 +200,7 @@ export class Trainer {
     const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
     const schedule = this.#hasPendingUpdate ? variants.steady : variants.first;
     const recorder = this.#recordings?.recorderOf(step + 1);
-    const { exposedSeconds, read } = trainStep(schedule, this.context, feeds, step, recorder);
+    const { exposedSeconds, read } = trainStep(schedule, this.#stepContext, feeds, step, recorder);
     this.#losses.next();
     const [loss, ...statistics] = read;
     const roundingError = training.sharding.quantizedBits === undefined ? undefined : statistics.pop();

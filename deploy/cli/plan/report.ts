@@ -1,6 +1,7 @@
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
+import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
 import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
 import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest } from '../format.ts';
@@ -65,6 +66,7 @@ export function detailLines(prediction: Prediction): string[] {
       '',
       `· ${formatBytes(allocatedBytes)} allocated per step, ${formatBytes(reusedBytes)} (${formatPercent(reusedBytes / allocatedBytes)}) of it reusing freed memory`,
     ),
+    ...(prediction.memoryAccount ? [row('', `· ${describeAccount(prediction.memoryAccount)}`)] : []),
     ...(stock > peakBytes
       ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]
       : []),
@@ -141,22 +143,19 @@ function deviceText({ settings, engine, gpu }: Prediction): string {
 const minReportedBytes = 8 << 20;
 
 /** Describes the memory that the predicted peak excludes. */
-function excludedMemory({ settings, engine, gpu, readAheadBytes }: Prediction): string[] {
+function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
   const unknown: string[] = [];
   if (readAheadBytes > minReportedBytes)
     unknown.push(`${formatBytes(readAheadBytes)} of host memory for prefetched batches`);
   if (engine === undefined) unknown.push('kernel scratch memory: estimated from shapes alone, without the engine');
   else if (gpu) unknown.push('scratch memory of the kernels that autotuning on the GPU would choose');
-  if (settings.device === 'gpu') {
-    unknown.push('GPU memory of the driver, the CUDA context and libraries');
-  }
   return unknown;
 }
 
 /** Formats a prediction for --json. */
 export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
   const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
-  const { allocatedBytes, reusedBytes, readAheadBytes, hostBytes: _, ...rest } = others;
+  const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, hostBytes: _, ...rest } = others;
   return {
     event: 'planned',
     job: name,
@@ -170,6 +169,7 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       plannedReuseBytes: reusedBytes,
       readAheadBytes,
       stockPeakBytes,
+      account: memoryAccount,
       podRequestBytes: podRequestBytes(prediction),
     },
     ephemeralStorageBytes: diskBytes(prediction, keep),

@@ -1,6 +1,6 @@
 import type { Bucket } from '../../../worker/communication/types.ts';
 import { buildTraining, type CompiledTraining } from '../../../worker/compile/build.ts';
-import { budgetBytesOf, targetOf } from '../../../worker/compile/plan-target.ts';
+import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.ts';
 import type { Computation } from '../../../worker/engine/computation.ts';
 import { segmentKernel } from '../../../worker/engine/engine.ts';
 import type { Handle } from '../../../worker/engine/tensor.ts';
@@ -17,6 +17,7 @@ type Options = Omit<DistributedOptions, 'engine' | 'channels' | 'isBatchResident
 export async function trainStubbedRank(options: Options): Promise<{ seconds: number; peakBytes: number | null }> {
   const { source, parameters, batchSize, seed, worldSize, sharding, device, precision, steps, warmupSteps } = options;
   const engine = await openBenchEngine('xla', { device, precision });
+  const budget = options.budgetBytes?.toString();
   try {
     const training = await buildTraining({
       program: await loadProgram(source, process.cwd()),
@@ -26,7 +27,7 @@ export async function trainStubbedRank(options: Options): Promise<{ seconds: num
       engine,
       recycling: true,
       sharding,
-      budgetBytes: options.budgetBytes ?? budgetBytesOf({}, targetOf(engine)),
+      ...memoryOptionsOf({ budget }, targetOf(engine), { worldSize, ranksPerPod: 1 }, engine.compiler?.pool),
       ranks: { worldSize },
       compilation: timedCompilation(),
     });

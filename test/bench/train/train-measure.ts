@@ -1,5 +1,6 @@
 import { peakBytes as predictPeakBytes } from '../../../worker/compile/budget/peak.ts';
 import { type BuildRequest, buildTraining } from '../../../worker/compile/build.ts';
+import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { elementsOf } from '../../../worker/engine/tensor.ts';
 import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
@@ -81,8 +82,10 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
   const profiler = options.isProfiling ? new Profiler(real) : undefined;
   const engine = profiler?.engine ?? real;
   const timed = timedCompilation();
+  const budget = options.budgetBytes?.toString();
   const training = await buildTraining({
     ...options,
+    ...memoryOptionsOf({ budget }, targetOf(engine), { worldSize: 1, ranksPerPod: 1 }, engine.compiler?.pool),
     program,
     engine,
     compilation: timed,

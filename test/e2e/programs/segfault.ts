@@ -8,7 +8,7 @@ export default defineTraining({
   data(context) {
     if (context.rank === 1) {
       const { addon, file } = loadPlugin('cpu', process.env);
-      const client = addon.open(file, 0);
+      const client = addon.open(file, 0, false);
       client.readRange(client.view(4096, 'ui8', [256]), 0, new Uint8Array(256));
     }
     return small.data(context);

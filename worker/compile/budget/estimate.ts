@@ -58,7 +58,7 @@ export function canRun(estimate: Estimate, machine: Machine): boolean {
 /** A sharded job takes no in-memory snapshots, so it must be faster than an unsharded one by this factor. */
 const minShardingSpeedup = 1.1;
 /** Times that differ by a smaller factor count as equal. */
-const timeResolution = 1.02;
+export const timeResolution = 1.02;
 /** So do amounts of host memory. */
 const hostResolution = 1.1;
 

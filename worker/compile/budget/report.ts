@@ -1,14 +1,41 @@
 import { formatBytes } from '../../format.ts';
 import { type Candidate, describeCandidate, updateSeconds } from './estimate.ts';
 
-/** What was chosen, and why. */
-export function describeChoice(budgetBytes: number, fastest: Candidate, chosen: Candidate): string {
+export interface Decision {
+  budgetBytes: number;
+  /** The budget, or a GPU's pool if that is smaller. */
+  limitBytes: number;
+  fastest: Candidate;
+  /** The choice by the estimates alone. */
+  estimated: Candidate;
+  /** The choice once plans were compiled. */
+  chosen: Candidate;
+}
+
+const poolAdvice = 'which was sized for its estimate (memory.budget sets a larger one)';
+
+/** What was chosen instead of the fastest plan, and why. */
+export function describeChoice(decision: Decision): string {
+  const { budgetBytes, fastest, estimated, chosen } = decision;
   const percent = Math.max(0, Math.round(100 * (updateSeconds(chosen) / updateSeconds(fastest) - 1)));
-  const need = fastest.deviceBytes > budgetBytes ? `about ${formatBytes(fastest.deviceBytes)}` : 'more once compiled';
+  const isUnderestimated = chosen !== estimated && fastest.deviceBytes <= budgetBytes;
+  const need = isUnderestimated ? 'more once compiled' : `about ${formatBytes(fastest.deviceBytes)}`;
   return (
-    `to fit the memory budget of ${formatBytes(budgetBytes)}: ${describeCandidate(chosen)}; ` +
+    `to ${goalOf(decision)}: ${describeCandidate(chosen)}; ` +
     `an estimated ${percent} % slower than the fastest plan, which needs ${need}`
   );
+}
+
+function goalOf({ budgetBytes, limitBytes, fastest, estimated, chosen }: Decision): string {
+  const budget = `the memory budget of ${formatBytes(budgetBytes)}`;
+  if (chosen === estimated && fastest.deviceBytes <= budgetBytes) return `leave headroom in ${budget}`;
+  if (chosen === estimated || limitBytes === budgetBytes) return `fit ${budget}`;
+  return `fit the plan into its pool of ${formatBytes(limitBytes)}, ${poolAdvice}`;
+}
+
+/** For a plan that is within the budget, but so far above its estimate that it exceeds the pool. */
+export function describeSmallPool(peakBytes: number, poolBytes: number): string {
+  return `the smallest plan needs ${formatBytes(peakBytes)}, more than its pool of ${formatBytes(poolBytes)}, ${poolAdvice}`;
 }
 
 /** A change to a job that lowers its peak by up to `savedBytes`. */
@@ -20,7 +47,7 @@ export interface Remedy {
 export interface Refusal {
   smallest: Pick<Candidate, 'deviceBytes' | 'residentBytes'>;
   budgetBytes: number;
-  /** The limit of a GPU's allocator, or infinity. */
+  /** The largest budget that a GPU allows, or infinity. */
   capacityBytes: number;
   isEstimate: boolean;
   remedies: readonly Remedy[];

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
 import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
@@ -54,7 +55,8 @@ describe('ShardingSearch', () => {
       if (strategy.sharding === 'None') return estimateOf(bytesOf(strategy), seconds);
       return estimateOf(bytesOf(strategy) - 700, seconds + fullTime, true);
     };
-    const search = new ShardingSearch(options, estimate, { ...machine, hasSharedStorage: !lacksStorage });
+    const costs = { estimate, secondsOnFastNetwork: () => assert.fail('a CPU needs no headroom') };
+    const search = new ShardingSearch(options, costs, { ...machine, hasSharedStorage: !lacksStorage });
     return (await search.choose(budgetBytes)).strategy.sharding;
   };
   const budgets = [1600, 1560, 1200, 1000, 1];
@@ -76,6 +78,51 @@ describe('ShardingSearch', () => {
   it('names a sharding that lacks its storage only if nothing else fits', async () => {
     const chosen = await Promise.all(budgets.map((budgetBytes) => choose(budgetBytes, true)));
     assert.deepEqual(chosen, ['None', 'None', 'None', 'Full', 'Full']);
+  });
+});
+
+describe('ShardingSearch on a GPU', () => {
+  interface Costs {
+    /** Of the plan that leaves headroom, where the fastest one takes 100 s on any network. */
+    seconds?: number;
+    fastNetworkSeconds?: number;
+    sharding?: Strategy['sharding'];
+    hostBytes?: number;
+  }
+
+  /** The peak of the choice between plans of 950 and 850 bytes. */
+  async function peakWithin(budgetBytes: number, fastest: Strategy['sharding'], smaller: Costs): Promise<number> {
+    const { seconds = 100.5, fastNetworkSeconds = seconds, sharding = fastest, hostBytes = 0 } = smaller;
+    const isSmaller = (strategy: Strategy) => strategy.sharding === sharding && strategy.lossChunks > 1;
+    const estimate = async (strategy: Strategy) => ({
+      ...(isSmaller(strategy) ? { ...estimateOf(850, seconds), hostBytes } : estimateOf(950, 100)),
+      needsSharedStorage: strategy.sharding === 'Full',
+    });
+    const secondsOnFastNetwork = async (strategy: Strategy) => (isSmaller(strategy) ? fastNetworkSeconds : 100);
+    const options = [...new Set([fastest, sharding])].map((kind) => ({
+      space: { ...space, sharding: [kind], recomputation: [0], lossChunks: [1, 2], regathered: [0] },
+      stateBytes: 0,
+    }));
+    const gpu = { ...machineOf({}, defaultGpu, 'bfloat16'), hostBytes: 10 };
+    const search = new ShardingSearch(options, { estimate, secondsOnFastNetwork }, gpu);
+    return (await search.choose(budgetBytes)).deviceBytes;
+  }
+
+  it('leaves a tenth of the budget free if that costs at most 2 %', async () => {
+    assert.equal(await peakWithin(1000, 'None', { seconds: 101.9 }), 850);
+    assert.equal(await peakWithin(1000, 'Optimizer', { sharding: 'Hybrid' }), 850);
+    assert.equal(await peakWithin(1000, 'None', { seconds: 102.1 }), 950);
+    assert.equal(await peakWithin(1060, 'None', {}), 950);
+  });
+
+  it('does not let a slow network hide the cost', async () => {
+    assert.equal(await peakWithin(1000, 'Optimizer', { fastNetworkSeconds: 110 }), 950);
+  });
+
+  it('gives up neither snapshots, nor local weights, nor host memory for it', async () => {
+    assert.equal(await peakWithin(1000, 'None', { sharding: 'Optimizer' }), 950);
+    assert.equal(await peakWithin(1000, 'Hybrid', { sharding: 'Full' }), 950);
+    assert.equal(await peakWithin(1000, 'None', { hostBytes: 11 }), 950);
   });
 });
 

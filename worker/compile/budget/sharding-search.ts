@@ -1,5 +1,5 @@
 import type { Machine } from '../machine.ts';
-import { type Candidate, isBetter, unmetConstraints, updateSeconds } from './estimate.ts';
+import { type Candidate, isBetter, timeResolution, unmetConstraints, updateSeconds } from './estimate.ts';
 import { type EstimateStrategy, fastestStrategy, type SearchSpace, StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
@@ -10,19 +10,31 @@ export interface ShardingOption {
   stateBytes: number;
 }
 
+/** The cost model, as the search uses it. */
+export interface CostModel {
+  estimate: EstimateStrategy;
+  /** The time of an update if the network between nodes is as fast as any. The strategy must apply. */
+  secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
+}
+
+/** The share of its budget that a plan for a GPU leaves free if that costs next to no time. */
+const headroomShare = 0.1;
+
 /** Searches the strategies of each sharding on its own, since each has another best way to save the remaining bytes. */
 export class ShardingSearch {
   readonly spaces: readonly SearchSpace[];
   readonly #options: readonly (ShardingOption & { search: StrategySearch })[];
+  readonly #costs: CostModel;
   readonly #machine: Machine;
 
   /** @param options from the least sharding to the most */
-  constructor(options: readonly ShardingOption[], estimate: EstimateStrategy, machine: Machine) {
+  constructor(options: readonly ShardingOption[], costs: CostModel, machine: Machine) {
     this.spaces = options.map(({ space }) => space);
     this.#options = options.map((option) => ({
       ...option,
-      search: new StrategySearch(option.space, estimate, machine),
+      search: new StrategySearch(option.space, (strategy) => costs.estimate(strategy), machine),
     }));
+    this.#costs = costs;
     this.#machine = machine;
   }
 
@@ -32,12 +44,41 @@ export class ShardingSearch {
     return needsSearch ? undefined : fastestStrategy(this.spaces[0]!);
   }
 
-  /** The best candidate found within a budget, by {@link isBetter}, or the smallest if none is within it. */
+  /**
+   * The best candidate found within a budget, by {@link isBetter}, or the smallest if none is within it. On a GPU,
+   * where the peak is only a prediction, one with headroom replaces it if it is as fast.
+   */
   async choose(budgetBytes: number): Promise<Candidate> {
+    const best = await this.#bestWithin(budgetBytes);
+    if (best === undefined) return await this.smallest();
+    const roomyBytes = (1 - headroomShare) * budgetBytes;
+    if (this.#machine.device === 'cpu' || best.deviceBytes <= roomyBytes) return best;
+    const roomy = await this.#bestWithin(roomyBytes, (candidate) => !this.#hasDrawback(candidate, best));
+    return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
+  }
+
+  /** Sharding costs a job its in-memory snapshots, and sharding across pods makes even validation use the network. */
+  #hasDrawback(candidate: Candidate, best: Candidate): boolean {
+    const startsSharding = candidate.strategy.sharding !== 'None' && best.strategy.sharding === 'None';
+    const startsShardingAcrossPods = candidate.needsSharedStorage && !best.needsSharedStorage;
+    const exceedsHost = candidate.hostBytes > Math.max(this.#machine.hostBytes, best.hostBytes);
+    return startsSharding || startsShardingAcrossPods || exceedsHost;
+  }
+
+  /** A slow network hides computation, and the job's may be faster than assumed, so the times on both must agree. */
+  async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
+    if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
+    const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);
+    return fastSeconds <= timeResolution * (await this.#costs.secondsOnFastNetwork(best.strategy));
+  }
+
+  async #bestWithin(budgetBytes: number, isAllowed = (_: Candidate) => true): Promise<Candidate | undefined> {
     const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best: Candidate | undefined;
     const improves = (candidate: Candidate) =>
-      candidate.deviceBytes <= budgetBytes && (best === undefined || isBetter(candidate, best, machine));
+      candidate.deviceBytes <= budgetBytes &&
+      isAllowed(candidate) &&
+      (best === undefined || isBetter(candidate, best, machine));
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
@@ -50,7 +91,7 @@ export class ShardingSearch {
       // Sharding more only adds all-gathers.
       if (fastest.strategy.sharding !== 'None' && unmetConstraints(fastest, machine).length === 0) break;
     }
-    return best ?? (await this.smallest());
+    return best;
   }
 
   /** The best candidate that shards if `chosen` does not, and the reverse. Undefined if it does not fit. */

@@ -74,9 +74,9 @@ export class XlaEngine implements Engine {
     this.compiler = {
       settings,
       computeCapability: client.computeCapability,
+      pool: client.pool,
       compile: (computations, options) => executables.compile(computations, options),
       unload: (computations) => executables.unload(computations),
-      reserve: (bytes) => client.reserve(bytes),
       pin: (memory) => client.pin(memory),
       allocateGradients: (types) => this.#allocateGradients(types),
       writeRange: (handle, first, data) => {

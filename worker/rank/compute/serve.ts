@@ -20,15 +20,17 @@ import {
   type TracedTraining,
 } from '../../compile/build.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
-import { budgetBytesOf, targetOf } from '../../compile/plan-target.ts';
+import { memoryOptionsOf, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
-import { calibrateDevices } from '../../engine/calibrate-devices.ts';
+import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
+import { describeAccount } from '../../engine/device-memory.ts';
 import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
 import { failureOf, withDoctorHint } from '../../errors/classify.ts';
+import type { ComputeFailure } from '../../errors/termination.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
 import { checkDeclaredSize } from '../../hugging-face/load-weights.ts';
 import { Caller } from '../../io/thread-calls.ts';
@@ -109,8 +111,14 @@ class Compute {
     } catch (error) {
       if (error instanceof StorageError)
         this.#post({ kind: 'failed', class: 'storage', reason: 'Storage', message: error.message });
-      else this.#post(failureOf(error, this.#stepsDone, this.#module));
+      else this.#post(this.#withMemoryAccount(failureOf(error, this.#stepsDone, this.#module)));
     }
+  }
+
+  #withMemoryAccount(failure: ComputeFailure): ComputeFailure {
+    const account = this.#built?.training.memoryAccount;
+    if (account === undefined || failure.reason !== 'OutOfMemory') return failure;
+    return { ...failure, message: `${failure.message} (${describeAccount(account)})` };
   }
 
   async #dispatch(message: ToCompute): Promise<void> {
@@ -165,12 +173,13 @@ class Compute {
     this.#post({ kind: 'phase', phase: 'planning' });
     const report = this.#throttledProgress();
     let estimatedPlans = 0;
+    const ranks = { worldSize, ranksPerPod: config.processesPerWorker };
     const compiled = await buildTraining({
       ...opened,
       ...(data && { data }),
       parameters,
-      ...buildOptionsOf(config, { worldSize, ranksPerPod: config.processesPerWorker }),
-      budgetBytes: budgetBytesOf(memory, targetOf(opened.engine)),
+      ...buildOptionsOf(config, ranks),
+      ...memoryOptionsOf(memory, targetOf(opened.engine), ranks, opened.engine.compiler?.pool),
       rank: config.rank,
       onTraced: (traced) => {
         this.#traced = traced;
@@ -242,8 +251,10 @@ class Compute {
     const allReduce = deviceAllReduce(engine);
     const ranksPerPod = hasTwoLevels(training.buckets) ? config.processesPerWorker : undefined;
     allReduce.connect(uniqueId, { ...config, ranksPerPod }, watch);
+    warmUpCollectives(allReduce, training.buckets);
     const maxBytes = Math.max(...training.buckets.map(bucketBytes));
     const constants = calibrateDevices(engine, allReduce, config.worldSize, maxBytes);
+    if (training.memoryAccount) requireRoomForExecutables(training.memoryAccount, engine.compiler!.pool!);
     this.#post({ kind: 'connected', constants });
   }
 

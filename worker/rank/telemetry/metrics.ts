@@ -2,6 +2,7 @@ import type { Network, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { Counter, Gauge, Histogram, type Metric, Registry } from 'prom-client';
 import type { ValidationResult } from '../../checkpoint/history.ts';
 import type { StepWork } from '../../compile/step-work.ts';
+import { type MemoryAccount, partsOf } from '../../engine/device-memory.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { StepDone } from '../../step/messages.ts';
 import type { DelayBreakdown } from '../../timeline/delay-breakdown.ts';
@@ -22,6 +23,7 @@ export interface MetricsSource {
     predictedBytes: number;
     measuredBytes: number;
     device: DeviceMemory | undefined;
+    account: MemoryAccount | undefined;
   };
 }
 
@@ -201,8 +203,22 @@ function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstSte
     ),
     scraped(
       'hayate_device_memory_limit_bytes',
-      'Memory limit of the GPU allocator. Absent on CPUs.',
+      "Size of the GPU's memory pool. Absent on CPUs.",
       () => memory().device?.limit,
+    ),
+    scraped(
+      'hayate_device_memory_planned_bytes',
+      "The GPU's memory by part: `tensors`, `collectives` and `headroom` in the pool, the allowances for `context`, `executables` and `communicators`, and `unused`.",
+      () => {
+        const { account } = memory();
+        return account === undefined ? {} : partsOf(account);
+      },
+      'part',
+    ),
+    scraped(
+      'hayate_device_memory_free_bytes',
+      'GPU memory that no process holds. Below the planned `unused`, an allowance is too low or the GPU is shared.',
+      () => memory().device?.free,
     ),
     scraped('process_cpu_seconds_total', 'User and system CPU time of the process.', () => {
       const { user, system } = process.cpuUsage();

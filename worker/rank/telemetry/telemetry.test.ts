@@ -10,6 +10,7 @@ import {
   workerReport as workerReportSchema,
 } from '@hayate/crds/worker-config.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
+import type { MemoryAccount } from '../../engine/device-memory.ts';
 import { type DeviceMemory, hostFloat32 } from '../../engine/engine.ts';
 import type { Context } from '../context.ts';
 import { serveTelemetry, type TelemetryOptions, type TelemetryServer } from './http.ts';
@@ -123,7 +124,7 @@ describe('reports', () => {
       bytesByCollective: () => ({}),
       compilation: () => ({ seconds: 0, compiled: 0, cached: 0 }),
       network: () => ({ name: 'IB', nodes: 2, busBytesPerSecond: 3e11 }),
-      memory: () => ({ predictedBytes: 0, measuredBytes: 0, device: undefined }),
+      memory: () => ({ predictedBytes: 0, measuredBytes: 0, device: undefined, account: undefined }),
     });
     const optional = /^hayate_(?:tokens_total|model_flops_utilization|gradient_norm)\{.* (.*)$/gm;
     const values = async () => [...(await metrics.render()).text.matchAll(optional)].map(([, value]) => Number(value));
@@ -167,7 +168,7 @@ describe('reports', () => {
   });
 
   it('keeps the latest GPU allocator statistics', () => {
-    const deviceMemory = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20 };
+    const deviceMemory = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20, free: 7 };
     const run = withStep(beginRun(config(), 'xla', { device: 'gpu', precision: 'tf32' }), {
       ...step(1, 1),
       deviceMemory,
@@ -225,13 +226,14 @@ describe('telemetry server', () => {
   let server: TelemetryServer;
   let ready = false;
   let device: DeviceMemory | undefined;
+  let account: MemoryAccount | undefined;
   const metrics = createMetrics({
     network: () => undefined,
     config: config(),
     compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
     engine: { engine: 'xla', device: 'gpu', precision: 'tf32' },
     bytesByCollective: () => ({ 'one-shot': 5, 'two-shot': 7 }),
-    memory: () => ({ predictedBytes: 10, measuredBytes: 11, device }),
+    memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, account }),
   });
   /** Labels that every metric of this worker carries. */
   const who = 'namespace="n",job_name="j",rank="0"';
@@ -316,11 +318,24 @@ describe('telemetry server', () => {
   });
 
   it('reports device memory only on a GPU', async () => {
-    assert.doesNotMatch(await lines(), /kind="device"|^hayate_device_memory_limit_bytes /m);
-    device = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20 };
+    assert.doesNotMatch(await lines(), /kind="device"|^hayate_device_memory_/m);
+    const allowances = { contextBytes: 1, executablesBytes: 2, communicatorsBytes: 3 };
+    account = { totalBytes: 110, poolBytes: 99, peakBytes: 90, collectiveBytes: 30, ...allowances };
+    device = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20, free: 7 };
     const text = await lines();
     assert.match(text, /^hayate_memory_peak_bytes\{kind="device"\} 12$/m);
     assert.match(text, /^hayate_device_memory_limit_bytes 99$/m);
+    assert.match(text, /^hayate_device_memory_free_bytes 7$/m);
+    const parts = [...text.matchAll(/^hayate_device_memory_planned_bytes\{part="(\w+)"\} (\d+)$/gm)];
+    assert.deepEqual(Object.fromEntries(parts.map(([, part, bytes]) => [part, Number(bytes)])), {
+      tensors: 60,
+      collectives: 30,
+      headroom: 9,
+      context: 1,
+      executables: 2,
+      communicators: 3,
+      unused: 5,
+    });
   });
 
   it('reports a port that is in use', async () => {

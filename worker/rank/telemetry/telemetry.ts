@@ -113,6 +113,7 @@ export class Telemetry {
         predictedBytes: this.#run.built?.predictedPeakBytes ?? 0,
         measuredBytes: this.#run.measuredPeakBytes,
         device: this.#run.deviceMemory,
+        account: this.#run.built?.memoryAccount,
       }),
     });
   }

@@ -14,8 +14,12 @@ export interface XlaAddon {
   loadLibrary(file: string): void;
   /** Checks compatibility without opening a device. Returns the minor version of the plugin's PJRT API. */
   loadPlugin(file: string, isGpu: boolean): number;
-  /** @param memoryFraction the share of the GPU's memory that XLA may allocate, or 0 for the CPU */
-  open(plugin: string, memoryFraction: number): NativeClient;
+  /**
+   * The first call of a process decides on XLA's pool.
+   * @param memoryFraction the pool's share of the GPU's memory, or 0 for the CPU
+   * @param isFixed whether the pool takes all of that at once
+   */
+  open(plugin: string, memoryFraction: number, isFixed: boolean): NativeClient;
   /**
    * Starts compiling for the GPU that `targetConfig` describes, without a driver.
    * @returns a function that returns the bytes of scratch memory once they are known, or throws the compiler's error
@@ -26,6 +30,8 @@ export interface XlaAddon {
   /** Initializes CUDA. */
   gpuCount(): number;
   gpuProperties(): GpuProperties;
+  /** Creates the CUDA context. */
+  gpuFreeBytes(): number;
   /** These need no GPU. Their first argument is the library's file. */
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
@@ -60,8 +66,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   address(buffer: number): number;
   hasComputeStream(): boolean;
   adoptProbedStream(): void;
-  memory(): DeviceMemory;
-  reserve(bytes: number): void;
+  memory(): Omit<DeviceMemory, 'free'>;
   pin(memory: Uint8Array): void;
   dispose(): void;
 }
@@ -89,11 +94,11 @@ export interface NativeAllReduce {
     isTimed: boolean,
     isWithinPod: boolean,
   ): { started: number; ended: number } | undefined;
-  join(bucket: number): void;
+  join(bucket: number, isTimed: boolean): void;
   startFromHost(bucket: number, values: Float32Array): void;
   awaitOnHost(bucket: number, sums: Float32Array): void;
   broadcast(memory: Uint8Array): void;
-  waitedMs(): number;
+  takeWaitedMs(): number;
   /** Throws ABORTED, CANCELLED or DEADLINE_EXCEEDED if the all-reduce has failed. */
   check(): void;
   close(): void;

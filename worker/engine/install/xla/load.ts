@@ -15,19 +15,23 @@ export interface LoadedPlugin {
   cuda: CudaFiles;
 }
 
-/** Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200. */
-const gpuFlags = '--xla_gpu_enable_command_buffer=+CONVOLUTION';
+const gpuFlags = [
+  // Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200.
+  '--xla_gpu_enable_command_buffer=+CONVOLUTION',
+  // A fixed pool stays a plain best-fit allocator. Partitioning serves XLA's own collectives, and fragments it more.
+  '--xla_gpu_enable_allocator_spatial_partitioning=false',
+];
 
 /** Prepends the defaults to XLA_FLAGS, so that the user's flags override them. */
 export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   // The environment may have inherited the defaults from a GPU process, and they abort the CPU plugin.
   const flags = userFlags
     .split(' ')
-    .filter((flag) => flag !== gpuFlags)
+    .filter((flag) => !gpuFlags.includes(flag))
     .join(' ')
     .trim();
   const isFileName = flags !== '' && !flags.startsWith('-');
-  return device === 'cpu' || isFileName ? flags : `${gpuFlags} ${flags}`.trim();
+  return device === 'cpu' || isFileName ? flags : `${gpuFlags.join(' ')} ${flags}`.trim();
 }
 
 /** What to do about a plugin that does not load. The installer keeps an existing directory, even a damaged one. */

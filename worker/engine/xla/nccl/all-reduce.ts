@@ -29,7 +29,6 @@ const watched = new Set<AllReduceWatchdog>();
 export class NcclAllReduce implements DeviceAllReduce {
   readonly device: string;
   readonly #client: AddonClient;
-  readonly #native: NativeAllReduce;
   readonly #isDeterministic: boolean;
   /** The device address of each gradient buffer. */
   readonly #addresses = new Map<DeviceBuffer, number>();
@@ -40,7 +39,10 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#isDeterministic = deterministic;
     this.device = client.deviceName;
     this.#client = client;
-    this.#native = client.native.allReduce;
+  }
+
+  get #native(): NativeAllReduce {
+    return this.#client.native.allReduce;
   }
 
   get library(): string {
@@ -107,8 +109,8 @@ export class NcclAllReduce implements DeviceAllReduce {
     );
   }
 
-  join(bucket: number): void {
-    if (this.#membership !== undefined) this.#attempt(() => this.#native.join(bucket));
+  join(bucket: number, isTimed = false): void {
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.join(bucket, isTimed));
   }
 
   startFromHost(bucket: number, values: Float32Array): void {
@@ -134,7 +136,7 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 
   waitedSeconds(): number {
-    return this.#attempt(() => this.#native.waitedMs()) / 1000;
+    return this.#attempt(() => this.#native.takeWaitedMs()) / 1000;
   }
 
   check(): void {
@@ -142,7 +144,7 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 
   close(): void {
-    this.#native.close();
+    if (this.#client.isOpen) this.#native.close();
     if (this.#membership !== undefined) watched.delete(this.#membership.watch);
     this.#membership = undefined;
     this.#destroyBuffers();

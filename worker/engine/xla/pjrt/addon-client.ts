@@ -1,13 +1,22 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import { elementBytes, type TensorType } from '../../computation.ts';
-import { type DeviceMemory, EngineError, type Transfer } from '../../engine.ts';
+import type { GpuMemory } from '../../device-memory.ts';
+import { type DeviceMemory, EngineError, type MemoryPool, type Transfer } from '../../engine.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import type { LoadedPlugin } from '../../install/xla/load.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { attempt } from './errors.ts';
 
-type Description = Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'>;
+export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'> {
+  /** Undefined for the CPU. */
+  memory?: GpuMemory;
+  /** @param poolBytes the size of a GPU's pool, if it is to be fixed */
+  open: (poolBytes?: number) => NativeClient;
+}
+
+/** Asking the driver for its free memory can take as long as a small step. */
+const freeMemoryIntervalMs = 1000;
 
 /** Compilations are polled, so that a worker thread can terminate without waiting for them. */
 const compilePollMs = 4;
@@ -21,20 +30,41 @@ export class AddonClient implements PjrtClient {
   readonly computeCapability: number;
   readonly fingerprint: string;
   readonly plugin: LoadedPlugin;
-  readonly native: NativeClient;
+  readonly pool: MemoryPool | undefined;
+  readonly #open: Device['open'];
+  #native: NativeClient | undefined;
+  #free = { bytes: 0, readMs: -Infinity };
   readonly #targets = new Map<Transfer, ArrayBufferView>();
   /** Must outlive their registration with the driver. */
   readonly #pinned: Uint8Array[] = [];
   readonly #hostMarksMs: number[] = [];
 
-  constructor(plugin: LoadedPlugin, native: NativeClient, description: Description) {
+  constructor(plugin: LoadedPlugin, device: Device) {
     this.plugin = plugin;
-    this.native = native;
-    this.platform = description.platform;
-    this.deviceName = description.deviceName;
-    this.computeCapability = description.computeCapability;
-    this.fingerprint = description.fingerprint;
+    this.platform = device.platform;
+    this.deviceName = device.deviceName;
+    this.computeCapability = device.computeCapability;
+    this.fingerprint = device.fingerprint;
+    this.#open = device.open;
+    this.pool = device.memory && {
+      gpu: device.memory,
+      freeBytes: () => this.#freeBytes(),
+      reserve: (bytes) => {
+        this.#native ??= device.open(bytes);
+        return this.memory()!.reserved;
+      },
+    };
+    if (this.pool === undefined) this.#native = device.open();
     openClients.add(this);
+  }
+
+  /** A GPU is opened on first use, since XLA needs the size of its pool for that, which follows from the plan. */
+  get native(): NativeClient {
+    return (this.#native ??= this.#open());
+  }
+
+  get isOpen(): boolean {
+    return this.#native !== undefined;
   }
 
   async compile(text: string, options: XlaOptions): Promise<Executable> {
@@ -151,20 +181,19 @@ export class AddonClient implements PjrtClient {
   }
 
   memory(): DeviceMemory | undefined {
-    return this.platform === 'cuda' ? attempt('reading memory statistics', () => this.native.memory()) : undefined;
+    if (this.platform !== 'cuda') return undefined;
+    const statistics = attempt('reading memory statistics', () => this.native.memory());
+    const nowMs = performance.now();
+    if (nowMs - this.#free.readMs > freeMemoryIntervalMs) this.#free = { bytes: this.#freeBytes(), readMs: nowMs };
+    return { ...statistics, free: this.#free.bytes };
+  }
+
+  #freeBytes(): number {
+    return attempt('opening the GPU', () => this.plugin.addon.gpuFreeBytes());
   }
 
   resetPeak(): void {
     attempt('resetting memory statistics', () => this.native.resetPeak());
-  }
-
-  /** Also resets the peak, which would otherwise include the reservation. */
-  reserve(bytes: number): void {
-    try {
-      if (this.platform === 'cuda') this.native.reserve(bytes);
-    } catch {
-      // The step may still fit in smaller regions.
-    }
   }
 
   pin(memory: Uint8Array): void {
@@ -174,7 +203,7 @@ export class AddonClient implements PjrtClient {
   }
 
   dispose(): void {
-    this.native.dispose();
+    this.#native?.dispose();
     this.#targets.clear();
     openClients.delete(this);
   }

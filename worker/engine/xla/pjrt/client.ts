@@ -1,5 +1,5 @@
 import type { TensorType } from '../../computation.ts';
-import type { DeviceMemory, Diagnostics, Transfer } from '../../engine.ts';
+import type { DeviceMemory, Diagnostics, MemoryPool, Transfer } from '../../engine.ts';
 
 export type BufferId = number;
 
@@ -26,6 +26,8 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   readonly computeCapability: number;
   /** Everything besides its text and options that an executable depends on: plugin, libraries, device, XLA_FLAGS. */
   readonly fingerprint: string;
+  /** Undefined on the CPU. */
+  readonly pool: MemoryPool | undefined;
 
   /** Compiles StableHLO text on a thread of its own. Calls may overlap. */
   compile(text: string, options: XlaOptions): Promise<Executable>;
@@ -52,12 +54,10 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   destroy(buffer: BufferId): void;
   addressOf(buffer: BufferId): number;
 
-  /** Includes the all-reduce buffers. Undefined on the CPU. */
+  /** Undefined on the CPU. */
   memory(): DeviceMemory | undefined;
   /** Resets the allocator's peak, if the plugin supports it. */
   resetPeak(): void;
-  /** Grows the allocator's pool by one region of at least this size, which limits fragmentation. Best effort. */
-  reserve(bytes: number): void;
   /** Page-locks host memory until the client is disposed. Does nothing on the CPU. */
   pin(memory: Uint8Array): void;
   dispose(): void;

@@ -6,9 +6,8 @@ const gpu = { name: 'NVIDIA A100', computeCapability: 8, memoryMiB: 40_000 };
 const driver = { driverVersion: () => 13_000, gpuCount: () => 1, gpuProperties: () => gpu };
 
 describe('inspectGpu', () => {
-  it('converts the memory limit to a fraction', () => {
-    assert.equal(inspectGpu(driver, undefined).memoryFraction, 0.95);
-    assert.equal(inspectGpu(driver, 10_000).memoryFraction, 0.25);
+  it('rejects a memory limit above the memory of the GPU', () => {
+    assert.deepEqual(inspectGpu(driver, 10_000), gpu);
     assert.throws(() => inspectGpu(driver, 40_001), /is 40001 and the NVIDIA A100 has 40000 MiB/);
   });
 
@@ -24,7 +23,9 @@ describe('inspectGpu', () => {
 
 describe('xlaFlags', () => {
   it("puts the user's flags last, and leaves a flag file alone", () => {
-    assert.equal(xlaFlags('gpu', '--a=1'), '--xla_gpu_enable_command_buffer=+CONVOLUTION --a=1');
+    const defaults =
+      '--xla_gpu_enable_command_buffer=+CONVOLUTION --xla_gpu_enable_allocator_spatial_partitioning=false';
+    assert.equal(xlaFlags('gpu', '--a=1'), `${defaults} --a=1`);
     assert.equal(xlaFlags('gpu', '/flags.txt'), '/flags.txt');
   });
 

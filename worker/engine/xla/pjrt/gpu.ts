@@ -1,13 +1,12 @@
-import { allocatorFraction } from '../../gpu-models.ts';
 import { architectureProblem, limitProblem, multipleGpusMessage } from '../../install/cuda/gpu-support.ts';
-import type { GpuProperties, XlaAddon } from '../../install/xla/addon-api.ts';
-import type { AddonClient } from './addon-client.ts';
+import type { GpuProperties, NativeClient, XlaAddon } from '../../install/xla/addon-api.ts';
+import { encodeCompileOptions } from './addon-client.ts';
 
 /** Describes the single visible GPU. Throws if the driver, the GPU or the memory limit is unsuitable. */
 export function inspectGpu(
   driver: Pick<XlaAddon, 'driverVersion' | 'gpuCount' | 'gpuProperties'>,
   limitMib: number | undefined,
-): GpuProperties & { memoryFraction: number } {
+): GpuProperties {
   const version = driverVersion(driver);
   if (version < 13_000) {
     const supported = `${Math.floor(version / 1000)}.${(version % 1000) / 10}`;
@@ -18,7 +17,7 @@ export function inspectGpu(
   const gpu = driver.gpuProperties();
   const problem = architectureProblem(gpu) ?? limitProblem(limitMib, gpu);
   if (problem !== undefined) throw new Error(problem);
-  return { ...gpu, memoryFraction: limitMib === undefined ? allocatorFraction : limitMib / gpu.memoryMiB };
+  return gpu;
 }
 
 function driverVersion(driver: Pick<XlaAddon, 'driverVersion'>): number {
@@ -46,16 +45,21 @@ const convolution = `func.func @main(%x: tensor<2x8x8x8xf32>, %filter: tensor<3x
 }`;
 
 /** Initializes cuDNN and finds XLA's compute stream, once per process. */
-export function warmUpGpu(client: AddonClient): void {
-  if (client.native.hasComputeStream()) return;
+export function warmUpGpu(native: NativeClient): void {
+  if (native.hasComputeStream()) return;
+  const compile = (text: string) => {
+    const id = native.startCompile(text, encodeCompileOptions({}));
+    native.finishCompile(id);
+    return id;
+  };
   // If all executables come from the cache, cuDNN would first be used during stream capture, which fails.
-  client.unload(client.compileSync(convolution, {}));
-  const probe = client.compileSync(streamProbe, {});
-  const input = client.upload(new Float32Array(1), { type: 'f32', shape: [] });
-  for (const buffer of [input, ...client.execute(probe, [input])]) {
-    client.native.awaitReady(buffer);
-    client.destroy(buffer);
+  native.unload(compile(convolution));
+  const probe = compile(streamProbe);
+  const input = native.upload(new Uint8Array(4), 'f32', []);
+  for (const buffer of [input, native.execute(probe, Float64Array.of(input))]) {
+    native.awaitReady(buffer);
+    native.destroy(buffer);
   }
-  client.native.adoptProbedStream();
-  client.unload(probe);
+  native.adoptProbedStream();
+  native.unload(probe);
 }

@@ -1,27 +1,36 @@
 import { availableParallelism, cpus } from 'node:os';
+import { capacityOf, type GpuMemory } from '../../device-memory.ts';
 import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
+import type { NativeClient } from '../../install/xla/addon-api.ts';
 import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
 import { intraOpThreads } from '../../threads.ts';
 import { AddonClient } from './addon-client.ts';
-import { attempt } from './errors.ts';
+import { attempt, engineErrorOf } from './errors.ts';
 import { cpuFeatures, fingerprintOf } from './fingerprint.ts';
 import { inspectGpu, warmUpGpu } from './gpu.ts';
+
+const mib = 2 ** 20;
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /**
- * Opens the CPU or the single visible GPU. The clients of a process share the device's allocator and compute stream,
+ * Opens the CPU or the single visible GPU. The clients of a process share the device's pool and compute stream,
  * and the XLA_FLAGS of the first one.
  * @throws EngineError `engineMissing` if the plugin or the driver is missing or incompatible
  */
 export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonClient {
   const plugin = loadPlugin(device, env);
   if (device === 'cpu') return attempt('opening the XLA plugin', () => openCpu(plugin, env));
+  return usingGpu(() => openGpu(plugin, env));
+}
+
+function usingGpu<T>(body: () => T): T {
   try {
-    return openGpu(plugin, env);
+    return body();
   } catch (cause) {
-    if (cause instanceof EngineError && cause.code === 'outOfMemory') throw cause;
+    const error = engineErrorOf('opening the GPU', cause);
+    if (error.code === 'outOfMemory') throw error;
     const problem = `the GPU cannot be used: ${(cause as Error).message}`;
     throw new EngineError('engineMissing', `${problem} (see npx hayate doctor)`, { cause });
   }
@@ -33,32 +42,32 @@ function openCpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   const deviceName = cpus()[0]?.model ?? 'CPU';
   const fingerprint = fingerprintOf([file], [deviceName, cpuFeatures(), flags]);
-  return new AddonClient(plugin, addon.open(file, 0), {
-    platform: 'cpu',
-    deviceName,
-    computeCapability: 0,
-    fingerprint,
-  });
+  const open = () => addon.open(file, 0, false);
+  return new AddonClient(plugin, { platform: 'cpu', deviceName, computeCapability: 0, fingerprint, open });
 }
 
 function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags, cuda } = plugin;
-  const { name: deviceName, computeCapability, memoryFraction } = inspectGpu(addon, gpuMemoryLimitMib(env));
+  const limitMib = gpuMemoryLimitMib(env);
+  const { name: deviceName, computeCapability, memoryMiB } = inspectGpu(addon, limitMib);
   // Otherwise the plugin could load the NCCL beside it as a second copy.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
-  const client = new AddonClient(plugin, addon.open(file, memoryFraction), {
-    platform: 'cuda',
-    deviceName,
-    computeCapability,
-    fingerprint,
-  });
+  const memory = { totalBytes: memoryMiB * mib, limitBytes: limitMib && limitMib * mib };
+  const open = (poolBytes?: number) => usingGpu(() => openPool(plugin, memory, poolBytes));
+  return new AddonClient(plugin, { platform: 'cuda', deviceName, computeCapability, fingerprint, memory, open });
+}
+
+function openPool({ addon, file }: LoadedPlugin, memory: GpuMemory, fixedBytes: number | undefined): NativeClient {
+  const poolBytes = fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 });
+  // XLA takes the fraction as a float32, whose rounding must not make the pool too small.
+  const native = addon.open(file, (poolBytes + mib) / memory.totalBytes, fixedBytes !== undefined);
   try {
-    warmUpGpu(client);
-    client.resetPeak();
-    return client;
+    warmUpGpu(native);
+    native.resetPeak();
+    return native;
   } catch (error) {
-    client.dispose();
+    native.dispose();
     throw error;
   }
 }

@@ -3,13 +3,6 @@
 #include <algorithm>
 
 namespace hayate {
-namespace {
-
-// A timing event costs 2 to 5 µs and a step joins dozens of buckets, so sample only every 16th step. The offset skips
-// the slow warm-up steps.
-constexpr size_t kSamplePeriod = 16, kSampleOffset = 5;
-
-}  // namespace
 
 GpuAllReduce::~GpuAllReduce() {
   // Abort first, because the compute stream may be waiting for a lost rank.
@@ -40,10 +33,8 @@ char* GpuAllReduce::Allocate(size_t gradient_bytes) {
   }
   cuda::Check(driver_.stream_synchronize(compute_), "waiting for the GPU");
   arena_.reset();
-  arena_ = std::make_unique<Arena>(gradient_bytes, compute_);
+  arena_ = std::make_unique<Arena>(client_, gradient_bytes);
   host_slots_.clear();
-  first_bucket_.reset();
-  steps_ = 0;
   return arena_->gradients().data();
 }
 
@@ -60,10 +51,8 @@ void GpuAllReduce::WaitFor(size_t bucket) {
     cuda::Check(driver_.stream_wait(compute_, done, 0), "waiting for a collective");
 }
 
-void GpuAllReduce::Join(size_t bucket) {
-  if (!first_bucket_) first_bucket_ = bucket;
-  if (bucket == first_bucket_) steps_++;
-  if (steps_ % kSamplePeriod != kSampleOffset) return WaitFor(bucket);
+void GpuAllReduce::Join(size_t bucket, bool is_timed) {
+  if (!is_timed) return WaitFor(bucket);
   const cuda::Event before = events_.Record(compute_);
   WaitFor(bucket);
   waits_.emplace_back(before, events_.Record(compute_));
@@ -107,18 +96,18 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
   cuda::Check(driver_.stream_synchronize(compute_), what);
 }
 
-double GpuAllReduce::Waited() {
+double GpuAllReduce::TakeWaited() {
+  double waited_ms = 0;
   while (!waits_.empty() && events_.IsComplete(waits_.front().second)) {
     const auto [before, after] = waits_.front();
-    float more = 0;
-    cuda::Check(driver_.event_elapsed(&more, before, after), "reading the elapsed time");
-    measuring_ += more;
+    float elapsed_ms = 0;
+    cuda::Check(driver_.event_elapsed(&elapsed_ms, before, after), "reading the elapsed time");
+    waited_ms += elapsed_ms;
     events_.Release(before);
     events_.Release(after);
     waits_.pop_front();
-    if (waits_.empty()) waited_ = std::exchange(measuring_, 0);
   }
-  return waited_;
+  return waited_ms;
 }
 
 }  // namespace hayate

@@ -13,7 +13,8 @@ namespace hayate {
 
 class GpuAllReduce {
  public:
-  explicit GpuAllReduce(cuda::Stream compute) : driver_(cuda::Load()), compute_(compute), events_(0) {}
+  explicit GpuAllReduce(Client& client)
+      : driver_(cuda::Load()), client_(client), compute_(client.plugin.compute_stream), events_(0) {}
   // Aborts the communicator and frees the arena.
   ~GpuAllReduce();
 
@@ -23,18 +24,17 @@ class GpuAllReduce {
   Communicator& communicator() const;
   // Replaces the arena, and returns the address of the gradients. No bucket may be in flight.
   char* Allocate(size_t gradient_bytes);
-  size_t arena_bytes() const { return arena_ == nullptr ? 0 : arena_->bytes(); }
   // Runs a collective on a range of the gradients, after the work that is already enqueued on the compute stream.
   void Start(const Launch& launch);
   // Makes the compute stream wait until all launches of the bucket have completed or failed.
-  void Join(size_t bucket);
+  void Join(size_t bucket, bool is_timed);
   // All-reduces float32 values from the host, independently of the compute stream.
   void StartFromHost(size_t bucket, std::span<const char> values);
   void AwaitOnHost(size_t bucket, std::span<char> sums);
   // Overwrites host memory with that of rank 0. It passes through the gradients, which are undefined afterwards.
   void Broadcast(std::span<char> memory);
-  // Total milliseconds that the GPU stalled in Join during the last sampled step.
-  double Waited();
+  // The milliseconds that the GPU stalled in the timed joins that it has passed since the previous call.
+  double TakeWaited();
 
  private:
   const Arena& arena() const;
@@ -42,17 +42,14 @@ class GpuAllReduce {
   void WaitFor(size_t bucket);
 
   const cuda::Driver& driver_;
+  Client& client_;
   const cuda::Stream compute_;
   std::unique_ptr<Arena> arena_;
   std::unique_ptr<Communicator> communicator_;
   // The slot of each host bucket in the arena.
   std::map<size_t, size_t> host_slots_;
   GpuEvents events_;
-  // The first bucket that was joined since Allocate. It marks the beginning of each step.
-  std::optional<size_t> first_bucket_;
-  size_t steps_ = 0;
-  double waited_ = 0, measuring_ = 0;
-  // Event pairs around each sampled wait.
+  // Event pairs around each timed join.
   std::deque<std::pair<cuda::Event, cuda::Event>> waits_;
 };
 

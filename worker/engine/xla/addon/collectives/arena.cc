@@ -4,16 +4,17 @@
 
 namespace hayate {
 
-Arena::Arena(size_t gradient_bytes, cuda::Stream compute) : gradient_bytes_(gradient_bytes) {
+Arena::Arena(Client& client, size_t gradient_bytes) : gradient_bytes_(gradient_bytes) {
   const char* const what = "allocating all-reduce buffers";
   const cuda::Driver& driver = cuda::Load();
-  cuda::Pointer address = 0;
-  cuda::Check(driver.memory_allocate(&address, bytes()), what);
-  device_ = Memory(reinterpret_cast<char*>(address), [address](char*) { cuda::Load().memory_free(address); });
+  const cuda::Stream compute = client.plugin.compute_stream;
+  const size_t bytes = kHostBucketBytes + gradient_bytes;
+  const Id buffer = client.Allocate(bytes);
+  device_ = Memory(static_cast<char*>(client.Address(buffer)), [&client, buffer](char*) { client.Destroy(buffer); });
   void* pinned = nullptr;
   cuda::Check(driver.host_allocate(&pinned, kHostBuckets * kHostBucketBytes, cuda::kHostPortable), what);
   pinned_ = Memory(static_cast<char*>(pinned), driver.host_free);
-  cuda::Check(driver.fill(address, 0, bytes() / 4, compute), what);
+  cuda::Check(driver.fill(reinterpret_cast<cuda::Pointer>(device_.get()), 0, bytes / 4, compute), what);
   cuda::Check(driver.stream_synchronize(compute), what);
 }
 

@@ -1,4 +1,5 @@
-// The memory on which collectives run. XLA only has views of it, so it never moves or reuses it.
+// The memory on which collectives run. It is one buffer in XLA's pool, of which executions only get views, so XLA never
+// moves or reuses it.
 #pragma once
 
 #include <functional>
@@ -6,18 +7,19 @@
 #include <span>
 
 #include "cuda/driver.h"
+#include "pjrt/client.h"
 
 namespace hayate {
 
 // Limits of the buckets that start and end on the host.
 inline constexpr size_t kHostBucketBytes = 4096, kHostBuckets = 8;
 
-// One zero-initialized device allocation, and page-locked memory for the host buckets.
+// Zero-initialized device memory, and page-locked memory for the host buckets. No stream may use it when it is
+// destroyed, since the pool reuses the memory at once.
 class Arena {
  public:
-  Arena(size_t gradient_bytes, cuda::Stream compute);
+  Arena(Client& client, size_t gradient_bytes);
 
-  size_t bytes() const { return kHostBucketBytes + gradient_bytes_; }
   std::span<char> gradients() const { return {device_.get() + kHostBucketBytes, gradient_bytes_}; }
   // The device side of the host buckets. Stream order lets them share it.
   char* staging() const { return device_.get(); }

@@ -171,9 +171,9 @@ void Communicator::Enqueue(const Queued& queued) {
   const size_t bytes = launch.elements * nccl::BytesOf(launch.type);
   if (ready != nullptr) Check(driver_.stream_wait(stream, ready, 0), what);
   if (launch.host != nullptr) Check(driver_.to_device(address, launch.host, bytes, stream), what);
-  if (launch.started != nullptr) Check(driver_.event_record(launch.started, stream), what);
+  if (launch.started != nullptr) Check(driver_.event_record(launch.started.get(), stream), what);
   if (bytes > 0) Call(launch, stream);
-  if (launch.ended != nullptr) Check(driver_.event_record(launch.ended, stream), what);
+  if (launch.ended != nullptr) Check(driver_.event_record(launch.ended.get(), stream), what);
   if (launch.host != nullptr) Check(driver_.to_host(launch.host, address, bytes, stream), what);
   Check(driver_.event_record(done, stream), what);
   channel.has_unmarked_work = true;

@@ -13,6 +13,7 @@
 #include <thread>
 
 #include "collectives/nccl.h"
+#include "cuda/clock.h"
 #include "cuda/streams.h"
 #include "failure.h"
 
@@ -41,7 +42,7 @@ struct Launch {
   // If not null, page-locked memory that is copied to `address` before the collective, and back afterwards.
   char* host = nullptr;
   // If not null, timing events to record around the collective.
-  cuda::Event started = nullptr, ended = nullptr;
+  TimingEvent started = nullptr, ended = nullptr;
   bool is_within_pod = false;
 };
 

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstddef>
+#include <memory>
 #include <vector>
 
 #include "cuda/driver.h"
@@ -9,44 +10,42 @@
 
 namespace hayate {
 
+// A timing event. The thread that is to record it is among its owners, so that it cannot be destroyed before.
+using TimingEvent = std::shared_ptr<void>;
+
 class GpuClock {
  public:
   explicit GpuClock(cuda::Stream stream) : driver_(cuda::Load()), stream_(stream) {}
-  ~GpuClock() { Clear(); }
-  GpuClock(const GpuClock&) = delete;
-  GpuClock& operator=(const GpuClock&) = delete;
 
   // Records a timing event and returns its mark id.
   size_t Mark() {
     cuda::Event event = nullptr;
     cuda::Check(driver_.event_create(&event, 0), "recording a timing event");
+    marks_.emplace_back(event, driver_.event_destroy);
     cuda::Check(driver_.event_record(event, stream_), "recording a timing event");
-    marks_.push_back(event);
     return marks_.size() - 1;
   }
-  // Allocates a mark whose `event` the caller records on another stream.
-  size_t Reserve(cuda::Event* event) {
-    cuda::Check(driver_.event_create(event, 0), "recording a timing event");
-    marks_.push_back(*event);
-    return marks_.size() - 1;
+  // Like Mark, for an `event` that the caller records again on another stream. The mark stays readable if a failed
+  // communicator never does.
+  size_t Share(TimingEvent* event) {
+    const size_t mark = Mark();
+    *event = marks_[mark];
+    return mark;
   }
   // Milliseconds between two marks. Blocks until both have completed.
   double Between(size_t from, size_t to) const {
     if (from >= marks_.size() || to >= marks_.size()) ThrowInvalidArgument("unknown timing mark");
     float milliseconds = 0;
-    for (const size_t at : {from, to}) cuda::Check(driver_.event_synchronize(marks_[at]), "waiting for the GPU");
-    cuda::Check(driver_.event_elapsed(&milliseconds, marks_[from], marks_[to]), "reading the elapsed time");
+    for (const size_t at : {from, to}) cuda::Check(driver_.event_synchronize(marks_[at].get()), "waiting for the GPU");
+    cuda::Check(driver_.event_elapsed(&milliseconds, marks_[from].get(), marks_[to].get()), "reading the elapsed time");
     return milliseconds;
   }
-  void Clear() {
-    for (const cuda::Event event : marks_) driver_.event_destroy(event);
-    marks_.clear();
-  }
+  void Clear() { marks_.clear(); }
 
  private:
   const cuda::Driver& driver_;
   const cuda::Stream stream_;
-  std::vector<cuda::Event> marks_;
+  std::vector<TimingEvent> marks_;
 };
 
 }  // namespace hayate

@@ -32,13 +32,10 @@ Driver FindAll() {
   library.Find("cuMemcpyHtoDAsync_v2", &d.to_device);
   library.Find("cuMemcpyDtoHAsync_v2", &d.to_host);
   library.Find("cuMemsetD32Async", &d.fill);
-  library.Find("cuMemAlloc_v2", &d.memory_allocate);
-  library.Find("cuMemFree_v2", &d.memory_free);
+  library.Find("cuMemGetInfo_v2", &d.memory_info);
   library.Find("cuDeviceTotalMem_v2", &d.device_memory);
   library.Find("cuMemHostAlloc", &d.host_allocate);
   library.Find("cuMemFreeHost", &d.host_free);
-  library.Find("cuMemHostRegister_v2", &d.host_register);
-  library.Find("cuMemHostUnregister", &d.host_unregister);
   return d;
 }
 
@@ -82,5 +79,13 @@ Context PrimaryContext() {
 }
 
 void UsePrimaryContext() { Check(Load().set_context(PrimaryContext()), "opening the GPU"); }
+
+size_t FreeBytes() {
+  UsePrimaryContext();
+  size_t free = 0;
+  size_t total = 0;
+  Check(Load().memory_info(&free, &total), "querying the GPU's memory");
+  return free;
+}
 
 }  // namespace hayate::cuda

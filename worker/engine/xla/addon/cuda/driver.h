@@ -45,13 +45,10 @@ struct Driver {
   Result (*to_device)(Pointer, const void*, size_t, Stream);
   Result (*to_host)(void*, Pointer, size_t, Stream);
   Result (*fill)(Pointer, unsigned, size_t, Stream);  // the size counts 32-bit words
-  Result (*memory_allocate)(Pointer*, size_t);
-  Result (*memory_free)(Pointer);
+  Result (*memory_info)(size_t* free, size_t* total);
   Result (*device_memory)(size_t*, Device);
   Result (*host_allocate)(void**, size_t, unsigned);
   Result (*host_free)(void*);
-  Result (*host_register)(void*, size_t, unsigned);
-  Result (*host_unregister)(void*);
 };
 
 // Throws Failure FAILED_PRECONDITION if there is no driver.
@@ -72,5 +69,8 @@ GpuProperties Properties();
 // The first visible GPU's primary context, which XLA also uses.
 Context PrimaryContext();
 void UsePrimaryContext();
+
+// The device memory that no process holds. Creates the primary context, which takes some itself.
+size_t FreeBytes();
 
 }  // namespace hayate::cuda

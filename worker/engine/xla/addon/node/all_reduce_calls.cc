@@ -8,7 +8,7 @@ namespace {
 
 GpuAllReduce& AllReduceOf(Call call) {
   ClientState& state = call.state();
-  if (!state.all_reduce) state.all_reduce.emplace(state.client.plugin.compute_stream);
+  if (!state.all_reduce) state.all_reduce.emplace(state.client);
   return *state.all_reduce;
 }
 
@@ -50,8 +50,8 @@ Napi::Value StartLaunch(Call call) {
     return call.info.Env().Undefined();
   }
   const auto marks = Napi::Object::New(call.info.Env());
-  marks.Set("started", call.clock().Reserve(&launch.started));
-  marks.Set("ended", call.clock().Reserve(&launch.ended));
+  marks.Set("started", call.clock().Share(&launch.started));
+  marks.Set("ended", call.clock().Share(&launch.ended));
   AllReduceOf(call).Start(launch);
   return marks;
 }
@@ -63,11 +63,11 @@ void AddAllReduceCalls(const Exports& exports) {
   exports.Add("allocate",
               [](Call call) { return reinterpret_cast<uintptr_t>(AllReduceOf(call).Allocate(call.integer(0))); });
   exports.Add("start", [](Call call) { return StartLaunch(call); });
-  exports.Add("join", [](Call call) { AllReduceOf(call).Join(call.integer(0)); });
+  exports.Add("join", [](Call call) { AllReduceOf(call).Join(call.integer(0), call.flag(1)); });
   exports.Add("startFromHost", [](Call call) { AllReduceOf(call).StartFromHost(call.integer(0), call.span(1)); });
   exports.Add("awaitOnHost", [](Call call) { AllReduceOf(call).AwaitOnHost(call.integer(0), call.span(1)); });
   exports.Add("broadcast", [](Call call) { AllReduceOf(call).Broadcast(call.span(0)); });
-  exports.Add("waitedMs", [](Call call) { return AllReduceOf(call).Waited(); });
+  exports.Add("takeWaitedMs", [](Call call) { return AllReduceOf(call).TakeWaited(); });
   exports.Add("check", [](Call call) { AllReduceOf(call).communicator().ThrowIfFailed(); });
   exports.Add("close", [](Call call) {
     if (call.slot()) call.state().all_reduce.reset();

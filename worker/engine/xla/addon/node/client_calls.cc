@@ -65,18 +65,15 @@ void AddGpuCalls(const Exports& exports) {
   exports.Add("between", [](Call call) { return call.clock().Between(call.integer(0), call.integer(1)); });
   exports.Add("clearMarks", [](Call call) { call.clock().Clear(); });
   exports.Add("resetPeak", [](Call call) { call.client().plugin.ClearMemoryStats(); });
-  exports.Add("reserve", [](Call call) { call.client().Reserve(call.integer(0)); });
   exports.Add("pin", [](Call call) { call.client().Pin(call.span(0)); });
   exports.Add("memory", [](Call call) {
     const auto stats = call.client().MemoryStats();
-    const auto& all_reduce = call.state().all_reduce;
-    const int64_t arena_bytes = all_reduce ? all_reduce->arena_bytes() : 0;
     const auto memory = Napi::Object::New(call.info.Env());
-    memory.Set("inUse", stats.bytes_in_use + arena_bytes);
-    memory.Set("peak", stats.peak_bytes_in_use + arena_bytes);
+    memory.Set("inUse", stats.bytes_in_use);
+    memory.Set("peak", stats.peak_bytes_in_use);
     memory.Set("limit", stats.bytes_limit);
     memory.Set("largest", stats.largest_alloc_size);
-    memory.Set("reserved", stats.pool_bytes + arena_bytes);
+    memory.Set("reserved", stats.pool_bytes);
     return memory;
   });
 }

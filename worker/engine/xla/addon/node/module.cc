@@ -9,7 +9,7 @@ namespace {
 
 Napi::Object OpenClient(Call call) {
   Napi::Env env = call.info.Env();
-  Plugin& plugin = Plugin::Open(call.text(0), static_cast<float>(call.number(1)));
+  Plugin& plugin = Plugin::Open(call.text(0), {static_cast<float>(call.number(1)), call.flag(2)});
   if (plugin.is_gpu) cuda::UsePrimaryContext();
   auto* const slot = new ClientSlot(std::in_place, plugin);
   if (plugin.compute_stream != nullptr) (*slot)->clock.emplace(plugin.compute_stream);
@@ -56,6 +56,7 @@ void AddDriverCalls(const Exports& exports) {
     properties.Set("memoryMiB", gpu.memory_bytes >> 20);
     return properties;
   });
+  exports.Add("gpuFreeBytes", [](Call) { return cuda::FreeBytes(); });
 }
 
 Napi::Object InitModule(Napi::Env env, Napi::Object object) {

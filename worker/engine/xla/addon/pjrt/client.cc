@@ -1,7 +1,6 @@
 #include "pjrt/client.h"
 
 #include <chrono>
-#include <thread>
 
 namespace hayate {
 namespace {
@@ -87,6 +86,16 @@ Id Client::Upload(const void* data, const BufferType& type) {
   return Adopt(result.buffer);
 }
 
+Id Client::Allocate(int64_t bytes) {
+  PJRT_Memory* const memory = PJRT_CALL(plugin, Device_DefaultMemory, .device = plugin.device).memory;
+  const auto result = PJRT_CALL(plugin, Client_CreateUninitializedBuffer, .client = plugin.client, .shape_dims = &bytes,
+                                .shape_num_dims = 1, .shape_element_type = PJRT_Buffer_Type_U8, .device = plugin.device,
+                                .memory = memory);
+  const Id buffer = Adopt(result.buffer);
+  AwaitReady(buffer);
+  return buffer;
+}
+
 Id Client::View(void* address, const BufferType& type) {
   const auto keep_memory = [](void*, void*) {};
   const auto result =
@@ -139,23 +148,6 @@ void Client::AwaitReady(Id buffer) {
 
 PJRT_Device_MemoryStats_Args Client::MemoryStats() const {
   return PJRT_CALL(plugin, Device_MemoryStats, .device = plugin.device);
-}
-
-void Client::Reserve(int64_t bytes) {
-  const auto before = MemoryStats();
-  // The allocator retries a failing allocation for 10 seconds.
-  if (bytes <= 0 || bytes > before.bytes_limit - before.pool_bytes) return;
-  PJRT_Memory* const memory = PJRT_CALL(plugin, Device_DefaultMemory, .device = plugin.device).memory;
-  const auto result = PJRT_CALL(plugin, Client_CreateUninitializedBuffer, .client = plugin.client, .shape_dims = &bytes,
-                                .shape_num_dims = 1, .shape_element_type = PJRT_Buffer_Type_U8, .device = plugin.device,
-                                .memory = memory);
-  Destroy(Adopt(result.buffer));
-  // The plugin may release the memory in a stream callback.
-  Synchronize();
-  for (int waited_ms = 0; waited_ms < 100 && MemoryStats().bytes_in_use > before.bytes_in_use; waited_ms++) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  plugin.ClearMemoryStats();
 }
 
 void Client::Pin(std::span<char> memory) {

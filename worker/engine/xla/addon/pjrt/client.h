@@ -41,6 +41,8 @@ class Client {
   void Synchronize();
 
   Id Upload(const void* data, const BufferType& type);
+  // Takes uninitialized bytes from XLA's pool.
+  Id Allocate(int64_t bytes);
   // Wraps device memory that the caller owns.
   Id View(void* address, const BufferType& type);
   // `target` must stay valid until Wait has returned or the client is destroyed.
@@ -55,8 +57,6 @@ class Client {
   std::span<char> HostRange(Id buffer, size_t offset, size_t bytes);
 
   PJRT_Device_MemoryStats_Args MemoryStats() const;
-  // Allocates and frees one buffer, whose memory stays in the allocator's pool.
-  void Reserve(int64_t bytes);
   // Page-locks host memory, which must outlive the client. Transfers then bypass XLA's staging buffers.
   void Pin(std::span<char> memory);
 

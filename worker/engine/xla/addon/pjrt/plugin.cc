@@ -55,13 +55,13 @@ const PJRT_Api* LoadPjrtApi(const std::string& file, bool is_gpu) {
   return api;
 }
 
-Plugin& Plugin::Open(const std::string& file, float memory_fraction) {
-  static auto& opened = *new std::map<std::pair<std::string, float>, Plugin*>;
+Plugin& Plugin::Open(const std::string& file, Pool pool) {
+  static auto& opened = *new std::map<std::string, Plugin*>;
   const std::lock_guard lock(plugins_mutex);
-  Plugin*& plugin = opened[{file, memory_fraction}];
+  Plugin*& plugin = opened[file];
   if (plugin != nullptr) return *plugin;
-  std::unique_ptr<Plugin> created(new Plugin(file, memory_fraction > 0));
-  created->CreateClient(memory_fraction);
+  std::unique_ptr<Plugin> created(new Plugin(file, pool.memory_fraction > 0));
+  created->CreateClient(pool);
   return *(plugin = created.release());
 }
 
@@ -84,11 +84,11 @@ Plugin::Plugin(const std::string& file, bool is_gpu) : is_gpu(is_gpu), api(LoadP
   initialized.insert(api);
 }
 
-void Plugin::CreateClient(float memory_fraction) {
+void Plugin::CreateClient(Pool pool) {
   PJRT_NamedValue options[] = {ClientOption("preallocate", PJRT_NamedValue_kBool),
                                ClientOption("memory_fraction", PJRT_NamedValue_kFloat)};
-  options[0].bool_value = false;
-  options[1].float_value = memory_fraction;
+  options[0].bool_value = pool.is_fixed;
+  options[1].float_value = pool.memory_fraction;
   client =
       PJRT_CALL(*this, Client_Create, .create_options = options, .num_options = is_gpu ? std::size(options) : 0).client;
   device = PJRT_CALL(*this, Client_AddressableDevices, .client = client).addressable_devices[0];

@@ -16,12 +16,20 @@ struct Padded {
   char appended[256] = {};
 };
 
+// The memory from which XLA allocates on a GPU.
+struct Pool {
+  // Its share of the GPU's memory, or 0 to open the CPU.
+  float memory_fraction;
+  // Whether all of it is taken at once. Otherwise it grows in regions of doubling size.
+  bool is_fixed;
+};
+
 // A plugin with a client for its first device. Creating one takes seconds on a GPU, so all threads share it, and it
 // lives until the process exits.
 class Plugin {
  public:
-  // `memory_fraction` is the share of the GPU's memory that the allocator may use, or 0 to open the CPU.
-  static Plugin& Open(const std::string& file, float memory_fraction);
+  // The first call of a process decides on the pool.
+  static Plugin& Open(const std::string& file, Pool pool);
   // Has a topology instead of a client, and needs no driver. `target_config` is a GpuTargetConfigProto as text.
   static Plugin& Describe(const std::string& file, const std::string& target_config);
 
@@ -48,7 +56,7 @@ class Plugin {
 
  private:
   Plugin(const std::string& file, bool is_gpu);
-  void CreateClient(float memory_fraction);
+  void CreateClient(Pool pool);
 };
 
 // Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if it is incompatible.

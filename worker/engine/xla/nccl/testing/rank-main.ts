@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
 import type { Bucket, Phase } from '../../../../communication/types.ts';
 import { DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
-import { calibrateDevices } from '../../../calibrate-devices.ts';
+import { calibrateDevices } from '../../../connect-devices.ts';
 import type { Handle } from '../../../tensor.ts';
 import { openPjrtClient } from '../../pjrt/open.ts';
 import { NcclAllReduce } from '../all-reduce.ts';

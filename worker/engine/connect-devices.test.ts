@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { calibrateDevices } from './calibrate-devices.ts';
+import type { Bucket } from '../communication/types.ts';
+import { calibrateDevices, warmUpCollectives } from './connect-devices.ts';
 import type { DeviceAllReduce } from './engine.ts';
 
 const worldSize = 4;
@@ -16,7 +17,7 @@ function calibrate(secondsOf: (bytes: number) => number, maxBytes: number) {
   };
   const allReduce: Partial<DeviceAllReduce> = {
     allocate: (types) => {
-      allocatedBytes = 4 * types[0]!.shape[0]!;
+      allocatedBytes = Math.max(allocatedBytes, ...types.map(({ shape }) => 4 * shape[0]!));
       return types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32' }));
     },
     start: ({ bucket, elements }) => void ends.set(bucket, (streamSeconds += secondsOf(4 * elements))),
@@ -43,5 +44,32 @@ describe('calibrateDevices', () => {
 
   it('allocates no more than the largest bucket of a large model', () => {
     assert.equal(calibrate(ring(300e9), 100 << 20).allocatedBytes, 64 << 20);
+  });
+});
+
+describe('warmUpCollectives', () => {
+  it('runs each kind, level, size and type of the plan once, and keeps no buffer', () => {
+    const gather = { phase: 'all-gather', level: 'withinPod', elements: 64, elementBytes: 2 } as const;
+    const distinct = [
+      gather,
+      { ...gather, level: 'betweenPods' },
+      { ...gather, phase: 'all-to-all' },
+      { ...gather, elements: 128 },
+      { ...gather, elementBytes: 4 },
+    ] as const;
+    const buckets = [...distinct, ...distinct].map((each, id): Bucket => ({ ...each, id, layer: id, parts: [] }));
+    const launched: object[] = [];
+    let elementBytes: number | undefined;
+    const allReduce: Partial<DeviceAllReduce> = {
+      allocate: (types) => {
+        elementBytes = types[0] && (types[0].type === 'bf16' ? 2 : 4);
+        return types.map((buffer) => ({ buffer, shape: buffer.shape, dtype: 'float32' }));
+      },
+      start: ({ phase, level, elements }) => void launched.push({ phase, level, elements, elementBytes }),
+      join: () => {},
+      check: () => {},
+    };
+    warmUpCollectives(allReduce as DeviceAllReduce, buckets);
+    assert.deepEqual([launched, elementBytes], [distinct, undefined]);
   });
 });

@@ -1,6 +1,41 @@
 import { busBytes } from '../communication/schedule/cost.ts';
-import type { AllReduceTime, LinkConstants } from '../communication/types.ts';
-import type { DeviceAllReduce, Diagnostics } from './engine.ts';
+import { type AllReduceTime, type Bucket, type LinkConstants } from '../communication/types.ts';
+import { formatBytes } from '../format.ts';
+import type { MemoryAccount } from './device-memory.ts';
+import { type DeviceAllReduce, type Diagnostics, EngineError, type MemoryPool } from './engine.ts';
+
+/* What GPUs do between connecting and training. All ranks call these functions at the same time. */
+
+/**
+ * Runs each distinct collective of a plan once. NCCL allocates a connection's buffers when an algorithm first uses it,
+ * and chooses the algorithm by kind and size, so a shortage would otherwise appear during training. Throws like
+ * {@link DeviceAllReduce.check}.
+ */
+export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly Bucket[]): void {
+  const distinct = new Map(
+    buckets.map((bucket) => [`${bucket.phase} ${bucket.level} ${bucket.elements} ${bucket.elementBytes}`, bucket]),
+  );
+  for (const { phase, level, elements, elementBytes } of distinct.values()) {
+    const [tensor] = allReduce.allocate([{ type: elementBytes === 2 ? 'bf16' : 'f32', shape: [elements] }]);
+    allReduce.start({ bucket: 0, phase, level, first: 0, elements }, tensor!);
+    allReduce.join(0);
+  }
+  // Allocating waits for the collectives, and gives their buffer back to the pool.
+  allReduce.allocate([]);
+  allReduce.check();
+}
+
+/**
+ * Executables are loaded when they first run, and are all that the driver has yet to allocate.
+ * @throws EngineError `outOfMemory` if it has less left than their allowance
+ */
+export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, pool: MemoryPool): void {
+  const freeBytes = pool.freeBytes();
+  if (freeBytes >= executablesBytes) return;
+  const problem = `only ${formatBytes(freeBytes)} of GPU memory are left for the executables once NCCL has connected`;
+  const advice = "end the GPU's other processes, set a lower memory.budget, or set NCCL_NVLS_ENABLE=0";
+  throw new EngineError('outOfMemory', `${problem}; ${advice}`);
+}
 
 /** 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
@@ -13,8 +48,8 @@ const timedLaunches = 2;
 const minSeconds = 1e-7;
 
 /**
- * Measures the time of NCCL's all-reduce by size with the GPU clock. All ranks call it after connecting, and get the
- * same result. Throws like {@link DeviceAllReduce.check}.
+ * Measures the time of NCCL's all-reduce by size with the GPU clock. All ranks get the same result.
+ * Throws like {@link DeviceAllReduce.check}.
  * @param maxBytes the largest bucket. Larger sizes are not measured, so that calibration fits wherever training does.
  */
 export function calibrateDevices(
@@ -44,6 +79,7 @@ export function calibrateDevices(
     if (mean > longSeconds && bytes >= 4 << 20) break;
   }
   engine.clearMarks();
+  allReduce.allocate([]);
   const largest = times[times.length - 1]!;
   return {
     alphaSeconds: times[0]!.seconds,

@@ -1,0 +1,126 @@
+import { formatBytes } from '../format.ts';
+
+/*
+ * The account of a rank's GPU memory. XLA allocates from one pool, which also holds the buffers of the collectives. The
+ * driver allocates the rest, and tells nobody in advance how much, so each part of it has an allowance.
+ */
+
+/** The memory of a rank's GPU. */
+export interface GpuMemory {
+  totalBytes: number;
+  /** HAYATE_GPU_MEMORY_LIMIT_MIB: the largest pool of a rank that shares its GPU. */
+  limitBytes?: number | undefined;
+}
+
+export interface Ranks {
+  worldSize: number;
+  ranksPerPod: number;
+}
+
+/** The allowances for what the driver allocates outside the pool. */
+export interface Allowances {
+  /** The CUDA context, with the kernels and handles of cuBLAS and cuDNN. */
+  contextBytes: number;
+  /** The modules and CUDA graphs of the executables, which are loaded when they first run. */
+  executablesBytes: number;
+  /** The connections of all NCCL communicators. */
+  communicatorsBytes: number;
+}
+
+/** Everything that a rank holds on its GPU. */
+export interface MemoryAccount extends Allowances {
+  totalBytes: number;
+  poolBytes: number;
+  /** The predicted peak within the pool. */
+  peakBytes: number;
+  /** The part of the peak on which collectives run. */
+  collectiveBytes: number;
+}
+
+const gib = 2 ** 30;
+
+/**
+ * Each allowance is a share of the GPU, up to a limit: a smaller GPU has fewer multiprocessors and links, and runs
+ * smaller models. A communicator took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). The GPU report
+ * checks the other two.
+ */
+const allowances = {
+  context: { share: 0.05, maxBytes: 1.25 * gib },
+  executables: { share: 0.025, maxBytes: gib },
+  communicator: { share: 0.03, maxBytes: 1.5 * gib },
+};
+
+/** They depend only on the job's spec and the model of its GPU, so that every rank and restart plans alike. */
+export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowances {
+  const bytesOf = ({ share, maxBytes }: typeof allowances.context) => Math.ceil(Math.min(share * totalBytes, maxBytes));
+  return {
+    contextBytes: bytesOf(allowances.context),
+    executablesBytes: bytesOf(allowances.executables),
+    communicatorsBytes: maxCommunicators(ranks) * bytesOf(allowances.communicator),
+  };
+}
+
+/** A sharded step with two levels has a communicator for each, besides that of all ranks. */
+function maxCommunicators({ worldSize, ranksPerPod }: Ranks): number {
+  if (worldSize === 1) return 0;
+  return ranksPerPod > 1 && worldSize > ranksPerPod ? 3 : 1;
+}
+
+/**
+ * The size of the largest pool that leaves the allowances free.
+ * @param freeBytes as the driver reports them once the CUDA context exists. By default, the rank has the GPU to itself.
+ */
+export function capacityOf(gpu: GpuMemory, ranks: Ranks, freeBytes = Infinity): number {
+  const { contextBytes, executablesBytes, communicatorsBytes } = allowancesOf(gpu, ranks);
+  const availableBytes = Math.min(freeBytes, gpu.totalBytes - contextBytes);
+  return Math.min(gpu.limitBytes ?? Infinity, availableBytes - executablesBytes - communicatorsBytes);
+}
+
+/** The budget if `memory.budget` is not set. */
+export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
+  return Math.min(capacityOf(gpu, ranks), Math.floor(0.9 * gpu.totalBytes));
+}
+
+/** The most that a pool exceeds its plan by. Autotuning needs memory even if the plan is tiny. */
+const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
+
+/**
+ * The size of the pool for a plan. Half of the spare capacity stays outside, since the allowances may be too low just
+ * as the plan may, and a small job leaves most of the GPU to other processes.
+ */
+export function poolBytesOf(plannedBytes: number, capacityBytes: number): number {
+  if (plannedBytes >= capacityBytes) return capacityBytes;
+  const maxHeadroomBytes = maxPoolHeadroom.bytes + maxPoolHeadroom.share * plannedBytes;
+  return Math.floor(plannedBytes + Math.min(maxHeadroomBytes, (capacityBytes - plannedBytes) / 2));
+}
+
+/** The parts of an account, which add up to the GPU's memory. */
+export function partsOf(account: MemoryAccount) {
+  const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
+  const { contextBytes, executablesBytes, communicatorsBytes } = account;
+  return {
+    tensors: peakBytes - collectiveBytes,
+    collectives: collectiveBytes,
+    headroom: poolBytes - peakBytes,
+    context: contextBytes,
+    executables: executablesBytes,
+    communicators: communicatorsBytes,
+    unused: totalBytes - poolBytes - contextBytes - executablesBytes - communicatorsBytes,
+  };
+}
+
+/** One sentence with all sizes of an account, without a period. */
+export function describeAccount(account: MemoryAccount): string {
+  const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
+  const { contextBytes, executablesBytes, communicatorsBytes } = account;
+  const collectives = collectiveBytes > 0 ? `, with ${formatBytes(collectiveBytes)} for collectives` : '';
+  const outside = [
+    `${formatBytes(contextBytes)} for the CUDA context`,
+    `${formatBytes(executablesBytes)} for executables`,
+    ...(communicatorsBytes > 0 ? [`${formatBytes(communicatorsBytes)} for NCCL`] : []),
+  ];
+  return (
+    `of the GPU's ${formatBytes(totalBytes)}, a pool of ${formatBytes(poolBytes)} holds the plan's ` +
+    `${formatBytes(peakBytes)}${collectives}; outside it are ${outside.join(', ')}`
+  );
+}
