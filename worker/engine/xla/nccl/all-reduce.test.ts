@@ -5,10 +5,10 @@ import path from 'node:path';
 import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
 import type { AllReducePlan, Bucket } from '../../../communication/types.ts';
 import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
+import { emulatedGpu, emulatorVariables } from '../testing/emulated-gpu/emulator.ts';
 import { layOutBuffers } from './all-reduce.ts';
 import { type Mps, startMps } from './mps.ts';
 import { sharedGpuEnvironment } from './shared-gpu.ts';
-import { buildEmulator } from './testing/emulated-gpu/build.ts';
 import { Rank as RankProcess } from './testing/rank.ts';
 import type { Commands } from './testing/rank-main.ts';
 
@@ -81,7 +81,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   before(async () => {
     directory = await mkdtemp(path.join(tmpdir(), 'hayate-all-reduce-'));
     mps = isReal ? await startMps(process.env) : undefined;
-    const device = isReal ? sharedGpuEnvironment(4, { memoryMiB: 4096 }) : await buildEmulator(directory);
+    const device = isReal ? sharedGpuEnvironment(4, { memoryMiB: 4096 }) : await emulatedGpu(directory);
     env = { ...process.env, ...device, ...mps?.environment };
   });
   afterEach(async function () {
@@ -356,7 +356,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     it('explains an NCCL error during connection', async () => {
       const rank = new RankProcess<Commands>(main, 1, {
         ...env,
-        EMULATED_NCCL_PROBLEM_1: '/dev/shm/nccl-x: No space left on device',
+        ...emulatorVariables({ problem: '/dev/shm/nccl-x: No space left on device' }),
       });
       const connected = rank.call('connect', await rank.call('uniqueId'), 2, 30_000).finally(() => void rank.kill());
       await assert.rejects(connected, { code: 'engineMissing', message: /^rank 1 has too little shared memory/ });

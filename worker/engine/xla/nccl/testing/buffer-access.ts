@@ -1,4 +1,3 @@
-import { createRequire } from 'node:module';
 import { tensorBytes } from '../../../computation.ts';
 import type { Handle } from '../../../tensor.ts';
 import type { BufferId, DeviceBuffer, Executable, PjrtClient } from '../../pjrt/client.ts';
@@ -39,21 +38,6 @@ export function accessThroughXla(client: PjrtClient): BufferAccess {
     loadKernel() {
       const text = `func.func @main() -> tensor<999xi32> { %0 = stablehlo.iota dim = 0 : tensor<999xi32> return %0 : tensor<999xi32> }`;
       for (const id of client.execute(client.compileSync(text, {}), [])) client.destroy(id);
-    },
-  };
-}
-
-/** `client` is the CPU plugin, whose executions know nothing of the emulator's streams. */
-export function accessThroughEmulator(client: PjrtClient, library: string): BufferAccess {
-  type Copy = (address: number, bytes: Uint8Array) => void;
-  const emulator = createRequire(import.meta.url)(library) as { write: Copy; read: Copy; loadKernel: () => void };
-  return {
-    loadKernel: emulator.loadKernel,
-    write: ({ buffer }, bytes) => emulator.write(client.addressOf((buffer as DeviceBuffer).id), bytes),
-    read({ buffer }) {
-      const bytes = new Uint8Array(tensorBytes(buffer as DeviceBuffer));
-      emulator.read(client.addressOf((buffer as DeviceBuffer).id), bytes);
-      return bytes;
     },
   };
 }

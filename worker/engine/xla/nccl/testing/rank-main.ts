@@ -7,11 +7,10 @@ import { calibrateDevices } from '../../../connect-devices.ts';
 import type { Handle } from '../../../tensor.ts';
 import { openPjrtClient } from '../../pjrt/open.ts';
 import { NcclAllReduce } from '../all-reduce.ts';
-import { accessThroughEmulator, accessThroughXla } from './buffer-access.ts';
+import { accessThroughXla } from './buffer-access.ts';
 
-const emulator = process.env['EMULATED_GPU'];
-const client = openPjrtClient(emulator === undefined ? 'gpu' : 'cpu', process.env);
-const access = emulator === undefined ? accessThroughXla(client) : accessThroughEmulator(client, emulator);
+const client = openPjrtClient('gpu', process.env);
+const access = accessThroughXla(client);
 const allReduce = new NcclAllReduce(client);
 
 const rank = Number(process.argv[2]);
@@ -53,11 +52,10 @@ const commands = {
   step(local: Uint8Array) {
     allReduce.startFromHost(buckets.length, Float32Array.of(1, rank, 1001));
     access.write(gradients, local);
-    const isTimed = emulator === undefined;
     for (const { id, elements } of buckets.toReversed()) {
       seconds += 1;
       reducer.markReady({ bucket: id, first: offsetOf(id), offset: 0, length: elements }, gradients);
-      reducer.submit(id, isTimed);
+      reducer.submit(id, true);
     }
     for (const { id } of buckets) reducer.await(id);
     const counts = [...allReduce.awaitOnHost(buckets.length)];

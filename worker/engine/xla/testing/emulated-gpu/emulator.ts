@@ -1,0 +1,127 @@
+/** Builds the GPU emulator, and configures the processes that use it. See docs/design/communication.md. */
+import { createHash, randomUUID } from 'node:crypto';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
+import path from 'node:path';
+import { cacheRoot } from '../../../install/cache.ts';
+import { runCommand } from '../../../install/command.ts';
+import { directoryOf } from '../../../install/wheel.ts';
+import { xlaPaths, xlaSourceDirectory } from '../../../install/xla/paths.ts';
+import { headerWheels, includeDirectories } from '../../../install/xla/wheels.ts';
+import { cpuFeatures, fingerprintOf } from '../../pjrt/fingerprint.ts';
+
+const variables = {
+  /** By default 'emulated GPU'. */
+  name: 'EMULATED_GPU_NAME',
+  /** By default 16 GiB. Only the pages that are written take host memory. */
+  memoryMiB: 'EMULATED_GPU_MEMORY_MIB',
+  /** What other processes hold. */
+  othersMiB: 'EMULATED_GPU_OTHERS_MIB',
+  /** By default 520. */
+  contextMiB: 'EMULATED_GPU_CONTEXT_MIB',
+  /** Of each executable, from its first execution. By default 2. */
+  executableMiB: 'EMULATED_GPU_EXECUTABLE_MIB',
+  /** Of each communicator, from its start. By default 192. */
+  communicatorMiB: 'EMULATED_NCCL_COMMUNICATOR_MIB',
+  /** Of each kind of collective on a communicator, from its first use. By default 64. */
+  connectionMiB: 'EMULATED_NCCL_CONNECTION_MIB',
+  /** A file that lists all allocations from the driver. See {@link readLedger}. */
+  ledger: 'EMULATED_GPU_LEDGER',
+  /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. No collective takes more than 0.1 s. */
+  bytesPerSecond: 'EMULATED_NCCL_BYTES_PER_SECOND',
+  /** 1 lets the collectives of different communicators overlap. */
+  concurrent: 'EMULATED_NCCL_CONCURRENT',
+  /** The message with which NCCL fails to connect. */
+  problem: 'EMULATED_NCCL_PROBLEM',
+  /** The longest sleep of a caller. One in four collectives is delayed, and one in 256 other calls. */
+  delayMs: 'EMULATED_GPU_DELAY_MS',
+  /** Of the delays, and of the order in which streams run. */
+  seed: 'EMULATED_GPU_SEED',
+};
+
+export type EmulatorSettings = Partial<Record<keyof typeof variables, string | number>>;
+
+export const emulatorVariables = (settings: EmulatorSettings): Record<string, string> =>
+  Object.fromEntries(
+    Object.entries(settings).map(([name, value]) => [variables[name as keyof EmulatorSettings], String(value)]),
+  );
+
+/** The CPU plugin's options. XNNPACK would keep the first values of weights, and optimizing takes longer than it saves. */
+const xlaFlags = [
+  '--xla_cpu_use_xnnpack=false',
+  '--xla_cpu_use_fusion_emitters=false',
+  '--xla_backend_optimization_level=1',
+].join(' ');
+
+/**
+ * The variables with which a process that opens the device `gpu` gets an emulated GPU of its own. Compiles the emulator
+ * unless it is cached, with the additional flags in HAYATE_TEST_EMULATOR_FLAGS.
+ * @param directory receives the messages between ranks. The caller removes it.
+ */
+export async function emulatedGpu(directory: string, settings: EmulatorSettings = {}): Promise<Record<string, string>> {
+  const { plugin } = xlaPaths({ ...process.env, HAYATE_XLA_PLUGIN: '' }, 'cpu');
+  const library = await buildLibrary(process.env['HAYATE_TEST_EMULATOR_FLAGS']?.split(' ') ?? []);
+  const kernels = path.join(
+    cacheDirectory(),
+    `kernels-${fingerprintOf([plugin], [cpuFeatures(), xlaFlags]).slice(0, 16)}`,
+  );
+  await mkdir(kernels, { recursive: true });
+  // The engine adds flags for GPUs to XLA_FLAGS unless it names a file, and they would abort the CPU plugin.
+  const flagsFile = path.join(directory, 'xla-flags');
+  await writeFile(flagsFile, xlaFlags);
+  return {
+    HAYATE_XLA_PLUGIN: library,
+    HAYATE_NCCL_LIBRARY: library,
+    LD_LIBRARY_PATH: path.dirname(library),
+    XLA_FLAGS: flagsFile,
+    PJRT_NPROC: '1',
+    TMPDIR: directory,
+    EMULATED_GPU_CPU_PLUGIN: plugin,
+    EMULATED_GPU_KERNELS: kernels,
+    ...emulatorVariables(settings),
+  };
+}
+
+const cacheDirectory = () => cacheRoot(process.env, 'emulated-gpu');
+
+async function buildLibrary(moreFlags: readonly string[]): Promise<string> {
+  const headers = directoryOf(cacheRoot(process.env), headerWheels);
+  const flags = ['-std=c++20', '-O1', '-Wall', '-fPIC', '-shared', '-pthread', '-Wl,-z,nodelete', ...moreFlags];
+  const sources = [
+    ...readdirSync(import.meta.dirname)
+      .filter((name) => /\.(cc|h)$/.test(name))
+      .map((name) => path.join(import.meta.dirname, name)),
+    ...['cuda/driver.h', 'collectives/nccl.h'].map((name) => path.join(xlaSourceDirectory, name)),
+  ];
+  const hash = createHash('sha256').update(JSON.stringify([flags, path.basename(headers)]));
+  for (const source of sources) hash.update(readFileSync(source));
+  const library = path.join(cacheDirectory(), `library-${hash.digest('hex').slice(0, 16)}`, 'libcuda.so.1');
+  if (existsSync(library)) return library;
+
+  const includes = includeDirectories.flatMap((name) => ['-isystem', path.join(headers, name)]);
+  const main = path.join(import.meta.dirname, 'library.cc');
+  const partial = `${library}.${randomUUID()}`;
+  await mkdir(path.dirname(library), { recursive: true });
+  try {
+    await runCommand('g++', [...flags, '-I', xlaSourceDirectory, ...includes, main, '-ldl', '-o', partial]);
+    await rename(partial, library);
+  } finally {
+    await rm(partial, { force: true });
+  }
+  return library;
+}
+
+export interface LedgerEntry {
+  pid: number;
+  /** Negative if they were freed. */
+  bytes: number;
+  /** 'context', 'pool', 'executable', 'cuMemAlloc', 'NCCL communicator', or for example 'NCCL all-gather'. */
+  owner: string;
+}
+
+export function readLedger(file: string): LedgerEntry[] {
+  const lines = readFileSync(file, 'utf8').trimEnd().split('\n');
+  return lines
+    .map((line) => line.split('\t'))
+    .map(([pid, bytes, owner]) => ({ pid: Number(pid), bytes: Number(bytes), owner: owner! }));
+}
