@@ -4,7 +4,7 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { promisify } from 'node:util';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
-import { planTraining } from '../../worker/compile/build.ts';
+import { parameterCount, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { gpuModels } from '../../worker/engine/gpu-models.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
@@ -15,6 +15,8 @@ import { type BuildOptions, fromConfig } from '../../worker/hugging-face/build-m
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { defineTraining } from '../../worker/program/define.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
+import { largeJobs, planExample } from './examples.ts';
+import { assertFitsItsPool } from './replay.ts';
 
 interface Model {
   config: Record<string, unknown>;
@@ -166,44 +168,18 @@ describe('compiling for a GPU without one @e2e @linux', function () {
         }
   }
 
-  for (const fields of [[], ['communication.quantization=Int4']])
-    it(`fits README's 8B job on H100${fields.length > 0 ? ' with Int4' : ''} @long`, async () => {
-      const { parameters, engine, memory } = JSON.parse(
-        (await plan(withPlugin, '--json --gpu h100', ...fields)).stdout,
-      );
-      console.log(`      ${formatBytes(memory.predictedPeakBytes)}`);
+  for (const [title, job] of Object.entries(largeJobs))
+    it(`fits ${title} on H100 @long`, async () => {
+      const { planned, target } = await planExample(job, (xla, gpu) => devicelessTarget(xla, gpu, withPlugin));
+      console.log(`      ${assertFitsItsPool(planned, target)}`);
       // The count that the Hub shows for Qwen/Qwen3-8B.
-      assert.deepEqual([parameters, engine], [8_190_735_360, 'xla']);
-      assert.ok(memory.predictedPeakBytes < 80e9);
-    });
-
-  const loraOnOneNode = [
-    'workers.replicas=1',
-    'training.globalBatchSize=32',
-    `training.parameters.lora=${JSON.stringify(lora)}`,
-  ];
-  for (const [title, model, fields] of [
-    ['Qwen3-30B-A3B with LoRA on 8', 'qwen3-30b-a3b', loraOnOneNode],
-    ['Qwen3-30B-A3B in full on 32', 'qwen3-30b-a3b', ['training.globalBatchSize=128']],
-    [
-      'Qwen3-30B-A3B in full with Int4 on 32',
-      'qwen3-30b-a3b',
-      ['training.globalBatchSize=128', 'communication.quantization=Int4'],
-    ],
-    ['GLM-4.5-Air with LoRA on 8', 'glm-4.5-air', loraOnOneNode],
-  ] as const)
-    it(`fits ${title} H100 @long`, async () => {
-      const folder = `training.parameters.model=${import.meta.dirname}/${model}`;
-      const { engine, memory } = JSON.parse((await plan(withPlugin, '--json --gpu h100', folder, ...fields)).stdout);
-      console.log(`      ${formatBytes(memory.predictedPeakBytes)}`);
-      assert.equal(engine, 'xla');
-      assert.ok(memory.predictedPeakBytes < 80e9);
-    });
+      if (title.includes('8B')) assert.equal(parameterCount(planned.captured), 8_190_735_360);
+    }).timeout(1_800_000);
 
   it("refuses README's 8B job for a single L4, with advice @long", async () => {
     await assert.rejects(plan(withPlugin, '--gpu l4', ...oneGpu), {
       code: 2,
-      stderr: /weights and optimizer state take 122 GiB; a rank can allocate at most 20.9 GiB, so use a larger GPU/,
+      stderr: /weights and optimizer state take 122 GiB; a rank can allocate at most 20.4 GiB, so use a larger GPU/,
     });
   });
 

@@ -25,7 +25,7 @@ const options = {
 } as const;
 
 const root = path.resolve(import.meta.dirname, '../../..');
-const tiny = { num_hidden_layers: 1, hidden_size: 64, intermediate_size: 64, head_dim: 8, vocab_size: 64 };
+export const tinyConfig = { num_hidden_layers: 1, hidden_size: 64, intermediate_size: 64, head_dim: 8, vocab_size: 64 };
 const ids = { bos_token_id: 0, eos_token_id: 0 };
 const steps = 20;
 
@@ -50,7 +50,7 @@ export async function run(argv: string[]): Promise<void> {
   const [ranks, sequenceLength] = [device === 'gpu' ? (await visibleGpus(env)).length : 1, isTiny ? 128 : 2048];
   using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-chat-'));
   const cwd = directory.path;
-  writeInputs(cwd, isTiny ? tiny : {}, sequenceLength);
+  writeInputs(cwd, isTiny ? tinyConfig : {}, sequenceLength);
 
   const script = path.join(root, 'test/bench/pytorch/chat_model.py');
   const lossAfter = async (command: string, folder: string) => {
@@ -96,8 +96,8 @@ export async function run(argv: string[]): Promise<void> {
   console.log(values.json ? JSON.stringify(document) : result);
 }
 
-/** The tokens are characters. */
-function writeInputs(directory: string, changes: object, sequenceLength: number): void {
+/** Writes chats.jsonl, and a folder `model` without weights. The tokens are characters. */
+export function writeInputs(directory: string, changes: object, sequenceLength: number): void {
   const model = path.join(directory, 'model');
   mkdirSync(model);
   const config = JSON.parse(readFileSync(path.join(root, 'test/gpu/qwen3-8b/config.json'), 'utf8'));

@@ -40,6 +40,8 @@ const int4 =
 const halves = '--models gpt2,vit,resnet50 --memory-budgets 2618Mi,2670Mi,1477Mi';
 
 const named: readonly Item[] = [
+  // No large job starts if the account of its memory is wrong.
+  bench('device-memory', 'device-memory', 39, '', { imports: [], timeoutSeconds: 120 }),
   // Tests of what has never run on a GPU, or has failed. The short ones that others build on come first.
   tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
   tests('quantization', /^block quantization/, 120),

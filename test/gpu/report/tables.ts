@@ -11,6 +11,7 @@ import { hardwareOf, isEvidence, type Report } from './report.ts';
 export const features: Readonly<Record<string, { one: readonly string[]; several?: readonly string[] }>> = {
   'training on one rank': { one: ['five-models'] },
   'memory budget': { one: ['memory-budget'] },
+  'the account of device memory': { one: ['device-memory'] },
   'all-reduce': { one: ['collectives'], several: ['all-reduce'] },
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
   'quantized communication': { one: ['quantization', 'two-levels'] },

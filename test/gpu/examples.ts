@@ -1,0 +1,78 @@
+import { readFileSync } from 'node:fs';
+import path from 'node:path';
+import { parse } from 'yaml';
+import { podResourcesOf } from '../../crds/pod-resources.ts';
+import { trainingJobSpec } from '../../crds/trainingjob.ts';
+import { worldSizeOf } from '../../crds/world-size.ts';
+import { buildOptionsOf, type PlannedTraining, planTraining } from '../../worker/compile/build.ts';
+import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
+import { xlaSettings } from '../../worker/engine/choose-engine.ts';
+import type { EngineSettings } from '../../worker/engine/engine.ts';
+import { type GpuModel, gpuModels } from '../../worker/engine/gpu-models.ts';
+import { allowMissingWeights } from '../../worker/hugging-face/from-pretrained.ts';
+import { loadProgram } from '../../worker/program/load.ts';
+import { parseParameters, withValidationSchedule } from '../../worker/program/parameters.ts';
+
+interface Changes {
+  workers?: object;
+  training?: object;
+  parameters?: object;
+  communication?: object;
+}
+
+/** The spec of a manifest in deploy/examples/gpu, and what the planner needs of it. */
+export async function exampleJob(name: string, changes: Changes = {}) {
+  const manifest = readFileSync(path.resolve(import.meta.dirname, `../../deploy/examples/gpu/${name}.yaml`), 'utf8');
+  const given = parse(manifest).spec;
+  const spec = trainingJobSpec.parse({
+    ...given,
+    workers: { ...given.workers, ...changes.workers },
+    training: { ...given.training, ...changes.training },
+    communication: { ...given.communication, ...changes.communication },
+  });
+  const defined = await loadProgram(spec.training.program, import.meta.dirname);
+  const parameters = parseParameters(defined, { ...spec.training.parameters, ...changes.parameters });
+  const ranks = { worldSize: worldSizeOf(spec.workers), ranksPerPod: spec.workers.processesPerWorker };
+  const options = buildOptionsOf({ ...spec, pod: podResourcesOf(spec) }, ranks);
+  return { spec, request: { ...options, program: withValidationSchedule(defined, parameters), parameters } };
+}
+
+export interface PublishedJob extends Changes {
+  example: string;
+  /** As `hayate plan --gpu` takes it. By default, an H100. */
+  gpu?: string;
+}
+
+/** The parameters of a model of which this folder has the published config. */
+const published = (model: string) => ({ model: path.join(import.meta.dirname, model), data: '/absent.jsonl' });
+const int4 = { communication: { quantization: 'Int4' } };
+const chat8b = { example: 'chat-8b', parameters: published('qwen3-8b') };
+const full30b = { example: 'chat-8b', parameters: published('qwen3-30b-a3b'), training: { globalBatchSize: 128 } };
+
+/** The jobs of which README and docs/benchmarks.md say that they fit an H100. */
+export const largeJobs = {
+  "README's 8B job": chat8b,
+  "README's 8B job with Int4": { ...chat8b, ...int4 },
+  'Qwen3-30B-A3B with LoRA': { example: 'chat-30b-a3b', parameters: published('qwen3-30b-a3b') },
+  'Qwen3-30B-A3B in full': full30b,
+  'Qwen3-30B-A3B in full with Int4': { ...full30b, ...int4 },
+  'GLM-4.5-Air with LoRA': { example: 'chat-30b-a3b', parameters: published('glm-4.5-air') },
+} satisfies Record<string, PublishedJob>;
+
+/** Plans a job as its workers would, by default without compiling. */
+export async function planExample(
+  { example, gpu = 'h100', ...changes }: PublishedJob,
+  targetOf = (settings: EngineSettings, model: GpuModel) => estimatedTarget(settings, true, model),
+): Promise<{ planned: PlannedTraining; target: PlanTarget }> {
+  const { spec, request } = await exampleJob(example, changes);
+  const model = gpuModels.find(({ name }) => name === gpu)!;
+  const target = targetOf(xlaSettings({ device: 'gpu', ...spec.training }), model);
+  const memory = memoryOptionsOf(spec.memory, target, request.ranks);
+  allowMissingWeights();
+  try {
+    return { planned: await planTraining({ ...request, ...memory }, target), target };
+  } finally {
+    // Later test files run in the same thread.
+    allowMissingWeights(false);
+  }
+}

@@ -1,0 +1,67 @@
+const alignmentBytes = 256;
+/** A free chunk is handed out whole unless it is twice the request, or exceeds it by this much. */
+const maxWasteBytes = 128 * 2 ** 20;
+
+interface Chunk {
+  bytes: number;
+  isFree: boolean;
+  previous: Chunk | undefined;
+  next: Chunk | undefined;
+  address: number;
+}
+
+/**
+ * A model of XLA's allocator on a pool of one region: best fit with coalescing, where the lower address breaks a tie
+ * (xla/tsl/framework/bfc_allocator.cc).
+ */
+export class BestFitAllocator {
+  readonly #free = new Set<Chunk>();
+  readonly #used = new Map<number, Chunk>();
+
+  constructor(poolBytes: number) {
+    const bytes = Math.floor(poolBytes / alignmentBytes) * alignmentBytes;
+    this.#free.add({ address: 0, bytes, isFree: true, previous: undefined, next: undefined });
+  }
+
+  /** Returns the address, or undefined if no free chunk is large enough. `requestedBytes` must be positive. */
+  allocate(requestedBytes: number): number | undefined {
+    const bytes = Math.ceil(requestedBytes / alignmentBytes) * alignmentBytes;
+    let best: Chunk | undefined;
+    for (const chunk of this.#free) {
+      if (chunk.bytes < bytes) continue;
+      if (best === undefined || (chunk.bytes - best.bytes || chunk.address - best.address) < 0) best = chunk;
+    }
+    if (best === undefined) return undefined;
+    if (best.bytes >= 2 * bytes || best.bytes - bytes >= maxWasteBytes) this.#split(best, bytes);
+    best.isFree = false;
+    this.#free.delete(best);
+    this.#used.set(best.address, best);
+    return best.address;
+  }
+
+  free(address: number): void {
+    const chunk = this.#used.get(address)!;
+    this.#used.delete(address);
+    chunk.isFree = true;
+    this.#free.add(chunk);
+    if (chunk.next?.isFree) this.#absorbNext(chunk);
+    if (chunk.previous?.isFree) this.#absorbNext(chunk.previous);
+  }
+
+  #split(chunk: Chunk, bytes: number): void {
+    const { address, next } = chunk;
+    const rest = { address: address + bytes, bytes: chunk.bytes - bytes, isFree: true, previous: chunk, next };
+    if (next !== undefined) next.previous = rest;
+    chunk.next = rest;
+    chunk.bytes = bytes;
+    this.#free.add(rest);
+  }
+
+  #absorbNext(chunk: Chunk): void {
+    const absorbed = chunk.next!;
+    this.#free.delete(absorbed);
+    chunk.bytes += absorbed.bytes;
+    chunk.next = absorbed.next;
+    if (chunk.next !== undefined) chunk.next.previous = chunk;
+  }
+}
