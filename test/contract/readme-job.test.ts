@@ -2,8 +2,7 @@ import assert from 'node:assert/strict';
 import { updateSeconds } from '../../worker/compile/budget/estimate.ts';
 import { hostBytes } from '../../worker/compile/build.ts';
 import { timeOfUpdate } from '../../worker/compile/update-operations.ts';
-import { largeJobs, planExample } from '../gpu/examples.ts';
-import { assertFitsItsPool } from '../gpu/replay.ts';
+import { assertFitsItsPool, largeJobs, planExample } from '../gpu/examples.ts';
 
 describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);

@@ -15,8 +15,7 @@ import { type BuildOptions, fromConfig } from '../../worker/hugging-face/build-m
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { defineTraining } from '../../worker/program/define.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
-import { largeJobs, planExample } from './examples.ts';
-import { assertFitsItsPool } from './replay.ts';
+import { assertFitsItsPool, largeJobs, planExample } from './examples.ts';
 
 interface Model {
   config: Record<string, unknown>;

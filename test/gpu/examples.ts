@@ -1,14 +1,19 @@
+import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { parse } from 'yaml';
 import { podResourcesOf } from '../../crds/pod-resources.ts';
 import { trainingJobSpec } from '../../crds/trainingjob.ts';
 import { worldSizeOf } from '../../crds/world-size.ts';
+import { plannedPeakBytes } from '../../worker/compile/budget/peak.ts';
+import { fitsPool, requestsOf } from '../../worker/compile/budget/replay.ts';
 import { buildOptionsOf, type PlannedTraining, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { xlaSettings } from '../../worker/engine/choose-engine.ts';
+import { describeAccount, partsOf } from '../../worker/engine/device-memory.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type GpuModel, gpuModels } from '../../worker/engine/gpu-models.ts';
+import { formatBytes } from '../../worker/format.ts';
 import { allowMissingWeights } from '../../worker/hugging-face/from-pretrained.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters, withValidationSchedule } from '../../worker/program/parameters.ts';
@@ -75,4 +80,25 @@ export async function planExample(
     // Later test files run in the same thread.
     allowMissingWeights(false);
   }
+}
+
+/** The sizes of the pools that {@link assertFitsItsPool} tries differ by this factor. */
+const resolution = 0.998;
+
+/**
+ * Asserts that a job's account is within its GPU, and that its allocations succeed in its pool and in every one that is
+ * up to 1 % smaller. Best fit is not monotonic in the size of the pool, so success at one size could be luck.
+ * @returns the sizes, for the test's output
+ */
+export function assertFitsItsPool(planned: PlannedTraining, target: PlanTarget): string {
+  const account = planned.memoryAccount!;
+  const requests = requestsOf({ ...planned, evaluation: planned.validation?.evaluation }, target.bytesOf);
+  let smallestBytes = Infinity;
+  for (let bytes = account.poolBytes; fitsPool(requests, bytes); bytes *= resolution) smallestBytes = bytes;
+  const liveBytes = plannedPeakBytes(planned);
+  const replayed = `${formatBytes(liveBytes)} are live, and the replay needs ${formatBytes(smallestBytes)}`;
+  const sizes = `${describeAccount(account)}; ${replayed}`;
+  assert.ok(partsOf(account).unused >= 0, sizes);
+  assert.ok(smallestBytes >= liveBytes && smallestBytes <= 0.99 * account.poolBytes, sizes);
+  return sizes;
 }

@@ -1,5 +1,10 @@
-import { largeJobs, type PublishedJob, planExample } from './examples.ts';
-import { assertFitsItsPool } from './replay.ts';
+import assert from 'node:assert/strict';
+import { peakBytes } from '../../worker/compile/budget/peak.ts';
+import { fitsPool, requestsOf } from '../../worker/compile/budget/replay.ts';
+import { estimatedTarget } from '../../worker/compile/plan-target.ts';
+import type { EngineSettings } from '../../worker/engine/engine.ts';
+import type { GpuModel } from '../../worker/engine/gpu-models.ts';
+import { assertFitsItsPool, largeJobs, type PublishedJob, planExample } from './examples.ts';
 
 const oneGpu = { workers: { replicas: 1, processesPerWorker: 1 }, training: { globalBatchSize: 1 } };
 const lora = { targetModules: 'all-linear' };
@@ -34,4 +39,14 @@ describe("an estimated plan in a model of XLA's allocator", function () {
       const { planned, target } = await planExample(job);
       console.log(`      ${assertFitsItsPool(planned, target)}`);
     });
+
+  it('makes room if fragmentation exceeds the margin of the peak @long', async () => {
+    // A pool can be no larger than this limit, and the first plan of this job wastes 6 % of it.
+    const memory = { totalBytes: 79 * 2 ** 30, limitBytes: Math.floor(71.1 * 2 ** 30) };
+    const limited = (settings: EngineSettings, gpu: GpuModel) => ({ ...estimatedTarget(settings, true, gpu), memory });
+    const { planned, target } = await planExample(largeJobs['GLM-4.5-Air with LoRA'], limited);
+    const requests = requestsOf({ ...planned, evaluation: planned.validation?.evaluation }, target.bytesOf);
+    assert.ok(fitsPool(requests, planned.memoryAccount!.poolBytes));
+    assert.ok(peakBytes(planned) < 0.98 * memory.limitBytes, String(peakBytes(planned)));
+  });
 });

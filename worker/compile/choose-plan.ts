@@ -6,6 +6,7 @@ import { ConfigurationError } from '../program/program-error.ts';
 import { explainRefusal } from './alternatives.ts';
 import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
+import { fitsPool, requestsOf } from './budget/replay.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { type CompiledPlan, computationsOf } from './plan-builder.ts';
@@ -14,8 +15,8 @@ import type { Planner } from './planner.ts';
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
 interface Choice {
   strategy: Strategy;
-  /** Of the compiled plan. */
-  peakBytes: number;
+  /** What the pool was sized for, so that every rank gets the one in which the plan was replayed. */
+  reservedForBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
   note?: string | undefined;
   /** The strategy that `Auto` might prefer at another bandwidth. */
@@ -52,7 +53,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const stored = await store?.get(key);
     if (stored !== undefined) {
       const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      const poolBytes = request.reservePool?.(choice.peakBytes);
+      const poolBytes = request.reservePool?.(choice.reservedForBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= Math.min(machine.deviceBytes, poolBytes ?? Infinity)) return plan;
@@ -69,6 +70,9 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
   }
 }
 
+/** A plan that fragmentation keeps out of its pool counts as this much above its limit. */
+const fragmentedExcess = 1.02;
+
 async function searchAndCompile(
   planner: Planner,
   compile: (strategy: Strategy) => Promise<CompiledPlan>,
@@ -84,18 +88,23 @@ async function searchAndCompile(
   const wholeDevice = { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) };
   if (!canRun(estimated, wholeDevice)) throw await refusal(estimated, true);
 
-  const poolBytes = request.reservePool?.(Math.min(estimated.deviceBytes, budgetBytes));
+  const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
+  const poolBytes = request.reservePool?.(estimatedBytes);
   const limitBytes = Math.min(budgetBytes, poolBytes ?? Infinity);
-  const { chosen, ...plan } = await fitBudget(search, budgetBytes, compile, limitBytes);
-  const verified = { ...chosen, deviceBytes: plan.peakBytes, residentBytes: plan.plan.baseBytes };
+  const verify = async (strategy: Strategy) => {
+    const plan = await compile(strategy);
+    const isFragmented = poolBytes !== undefined && !fitsPool(requestsOf(plan, target.bytesOf), poolBytes);
+    return { plan, peakBytes: Math.max(plan.peakBytes, isFragmented ? fragmentedExcess * limitBytes : 0) };
+  };
+  const { chosen, plan, peakBytes } = await fitBudget(search, budgetBytes, verify, limitBytes);
+  const verified = { ...chosen, deviceBytes: peakBytes, residentBytes: plan.plan.baseBytes };
   if (!canRun(verified, machine)) throw await refusal(verified, target.isEstimate === true);
-  if (plan.peakBytes > limitBytes)
-    throw new ConfigurationError([describeSmallPool(plan.peakBytes, limitBytes)], 'memoryBudget');
+  if (peakBytes > limitBytes) throw new ConfigurationError([describeSmallPool(peakBytes, limitBytes)], 'memoryBudget');
 
   const fastest = await search.choose(Infinity);
   const choice = {
     strategy: chosen.strategy,
-    peakBytes: plan.peakBytes,
+    reservedForBytes: Math.max(estimatedBytes, plan.peakBytes),
     note: chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
     rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
     estimate: chosen,

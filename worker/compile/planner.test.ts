@@ -116,6 +116,38 @@ describe('Planner', function () {
     );
   });
 
+  describe('with a pool', () => {
+    const fixed = { batchSize: 16_384, forwardSegments: layers, sharding: 'None' } as const;
+    const inPool = (poolBytes: number, more: Partial<BuildRequest> = {}) =>
+      plan(
+        { ...fixed, budgetBytes: 2 ** 34, reservePool: () => poolBytes, ...more },
+        { ...gpu, memory: { totalBytes: 2 ** 35 } },
+      );
+
+    it('sizes it once, before compiling, and alike for the ranks that take the stored plan', async () => {
+      const events: (number | 'compile')[] = [];
+      const entries = new Map<string, Uint8Array>();
+      const choices = {
+        get: async (key: string) => entries.get(key),
+        put: async (key: string, value: Uint8Array) => void entries.set(key, value),
+      };
+      const reservePool = (bytes: number) => events.push(bytes) && 2 ** 33;
+      const options = { choices, reservePool, onCompile: () => void events.push('compile') };
+      const first = await inPool(0, options);
+      await inPool(0, options);
+      assert.deepEqual(events, [peakBytes(first), 'compile', peakBytes(first), 'compile']);
+      assert.partialDeepStrictEqual(first.memoryAccount, { poolBytes: 2 ** 33, collectiveBytes: weightBytes });
+    });
+
+    it('plans again, and says why, if the compiled plan exceeds it', async () => {
+      const poolBytes = Math.floor(0.9 * peakBytes(await inPool(2 ** 33)));
+      const planned = await inPool(poolBytes);
+      assert.ok(peakBytes(planned) <= poolBytes);
+      assert.match(planned.notes.join(), /to fit the plan into its pool of .* \(memory\.budget sets a larger one\)/);
+      await assert.rejects(inPool(2 ** 20), /the smallest plan needs .*, more than its pool of 1\.00 MiB/);
+    });
+  });
+
   it('suggests LoRA if the weights and optimizer state alone exceed the budget', async () => {
     await assert.rejects(plan({ budgetBytes: 2 ** 22 }), /, or train fewer weights with LoRA$/);
   });
