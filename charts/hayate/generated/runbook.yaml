@@ -73,8 +73,8 @@ HayateMemoryAbovePlan: |-
   **Mitigation.** Open "Memory by rank" on the job dashboard.
 
   - If `measured` exceeds `predicted`, the plan is wrong. Report this bug with the job's manifest.
-  - If only `device` does, XLA's allocator pads or fragments more than usual. Lower `memory.budget` if that
-    is close to `hayate_device_memory_limit_bytes`.
+  - If only `device` does, XLA's allocator pads or fragments more than usual. If that is close to
+    `hayate_device_memory_limit_bytes`, set `memory.budget`, which also sizes the pool.
 HayateNoLeader: |-
   **Meaning.** The operator has no leader, or Prometheus cannot reach it. Running jobs continue, but no job starts or
   restarts.

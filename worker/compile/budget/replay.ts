@@ -4,7 +4,7 @@ import type { Schedule } from '../../memory/event.ts';
 import { definedBy } from '../../memory/lifetimes.ts';
 import type { Plan } from '../../memory/plan.ts';
 
-/* A plan's allocations are known in advance, so replaying them tells whether fragmentation will exhaust a GPU's pool. */
+/* A plan's allocations are known in advance, so a replay tells whether fragmentation will exhaust a GPU's pool. */
 
 /** An allocation, or without `bytes` the release of the one with this `id`. */
 export interface MemoryRequest {

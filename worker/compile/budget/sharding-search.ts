@@ -49,7 +49,7 @@ export class ShardingSearch {
    * where the peak is only a prediction, one with headroom replaces it if it is as fast.
    */
   async choose(budgetBytes: number): Promise<Candidate> {
-    const best = await this.#bestWithin(budgetBytes);
+    const best = await this.#bestWithin(budgetBytes, () => true);
     if (best === undefined) return await this.smallest();
     const roomyBytes = (1 - headroomShare) * budgetBytes;
     if (this.#machine.device === 'cpu' || best.deviceBytes <= roomyBytes) return best;
@@ -72,7 +72,7 @@ export class ShardingSearch {
     return fastSeconds <= timeResolution * (await this.#costs.secondsOnFastNetwork(best.strategy));
   }
 
-  async #bestWithin(budgetBytes: number, isAllowed = (_: Candidate) => true): Promise<Candidate | undefined> {
+  async #bestWithin(budgetBytes: number, isAllowed: (candidate: Candidate) => boolean): Promise<Candidate | undefined> {
     const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best: Candidate | undefined;
     const improves = (candidate: Candidate) =>
