@@ -289,6 +289,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     planHash: planHash(training),
     predictedPeakBytes: peakBytes(training),
     memoryAccount: training.memoryAccount,
+    gradientAccumulationSteps: training.optimizer.gradientAccumulationSteps ?? 1,
     choices: [...training.notes, ...training.optimizerCosts],
     stockPeakBytes: comparesWithStock ? await stockPeakBytes({ ...request, example: training.data.example }) : 0,
     engine: request.engine.name,

@@ -21,6 +21,7 @@ export interface BuildSummary {
   predictedPeakBytes: number;
   /** Undefined on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
+  gradientAccumulationSteps: number;
   /** Human-readable notes on the choices made for this rank's device and on the cost of the optimizer options. */
   choices: readonly string[];
   /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */

@@ -84,6 +84,8 @@ export type FromCompute =
   | { kind: 'snapshotProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   | PretrainedWeights
+  /** Sent before a GPU's pool is reserved for a plan with this estimated peak, which may already fail. */
+  | { kind: 'reserving'; peakBytes: number }
   /** Sent before a plan compiles. Another may follow if it does not fit. */
   | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild

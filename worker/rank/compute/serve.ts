@@ -174,12 +174,20 @@ class Compute {
     const report = this.#throttledProgress();
     let estimatedPlans = 0;
     const ranks = { worldSize, ranksPerPod: config.processesPerWorker };
+    const pool = opened.engine.compiler?.pool;
+    const { budgetBytes, reservePool } = memoryOptionsOf(memory, targetOf(opened.engine), ranks, pool);
     const compiled = await buildTraining({
       ...opened,
       ...(data && { data }),
       parameters,
       ...buildOptionsOf(config, ranks),
-      ...memoryOptionsOf(memory, targetOf(opened.engine), ranks, opened.engine.compiler?.pool),
+      budgetBytes,
+      reservePool:
+        reservePool &&
+        ((peakBytes) => {
+          this.#post({ kind: 'reserving', peakBytes });
+          return reservePool(peakBytes);
+        }),
       rank: config.rank,
       onTraced: (traced) => {
         this.#traced = traced;
