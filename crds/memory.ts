@@ -32,3 +32,22 @@ export const memory = z
       ),
   })
   .describe('Device memory planning.');
+
+const memoryRetry = z.object({
+  attempt: z.int32().describe('The attempt whose failure led to this retry.'),
+  specHash: z.string().max(64).describe('Identifies the spec and the number of workers to which the retry applies.'),
+  planBytes: z.int().describe('Predicted peak per rank of the plan that ran out of memory.'),
+  budget: z.string().max(32).describe('What the workers get as memory.budget.'),
+  message: z.string().max(1024).describe("The worker's error."),
+  isInfeasible: z.boolean().optional().describe('No plan fits this budget, so it is no longer used.'),
+});
+export type MemoryRetry = z.output<typeof memoryRetry>;
+
+/** An elastic job has up to two retries for each size. */
+export const maxMemoryRetryEntries = 16;
+
+/** `status.memoryRetries` of a TrainingJob. */
+export const memoryRetries = z
+  .array(memoryRetry)
+  .max(maxMemoryRetryEntries)
+  .describe('Lower budgets after a job without memory.budget ran out of device memory at startup, newest first.');

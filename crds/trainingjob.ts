@@ -9,7 +9,7 @@ import { failure, failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
 import { jobDefaults } from './job-defaults.ts';
 import { managedBy, managedByImmutable } from './managed-by.ts';
-import { memory } from './memory.ts';
+import { memory, memoryRetries } from './memory.ts';
 import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
 import { recovery } from './recovery.ts';
@@ -205,6 +205,7 @@ export type ConditionType =
   | 'CheckpointsPersistent'
   | 'DataPrepared'
   | 'InitialWeightsMatched'
+  | 'MemoryBudgetLowered'
   | 'Reconciling'
   | 'ReducedSize'
   | 'Running'
@@ -377,6 +378,7 @@ export const trainingJobStatus = z.object({
   progress: progress.optional(),
   checkpoint: z.object({ step: z.int(), time }).optional(),
   failures: z.array(failure).max(10).optional(),
+  memoryRetries: memoryRetries.optional(),
   avoidedNodes: z
     .object({ names: z.array(z.string().max(253)).max(10), required: z.boolean() })
     .optional()

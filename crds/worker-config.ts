@@ -321,6 +321,10 @@ export function isOfStartup(report: WorkerReport): boolean {
   return (compilation ?? tokenizedRows ?? estimatedPlans ?? download ?? loading ?? lostPeer) !== undefined;
 }
 
+/** The plan with which a rank's engine ran out of memory before its first update. The peak may be an estimate. */
+const startupPlan = z.object({ device: z.string(), peakBytes: z.int().min(1) });
+export type StartupPlan = z.output<typeof startupPlan>;
+
 /**
  * JSON (at most 4 KiB) that a worker writes to its termination log before it exits. Rank 0 adds its last report, so
  * that the job status shows the final progress once /status is unreachable.
@@ -332,6 +336,7 @@ export const terminationMessage = z.object({
   step: z.int().optional(),
   message: z.string(),
   blamedRank: z.int().optional(),
+  startupPlan: startupPlan.optional(),
   report: workerReport.optional(),
 });
 export type TerminationMessage = z.output<typeof terminationMessage>;

@@ -308,6 +308,14 @@ describe('hayate @integration', () => {
     assert.deepEqual(leftovers(), []);
   });
 
+  it('retries with smaller plans after it runs out of device memory at startup, and says so', async () => {
+    const failurePolicy = { maxRestarts: 0, backoff: { initialSeconds: 0 } };
+    const { status, out, err } = await run('run', manifest('crowded', 'crowded', { failurePolicy }));
+    assert.equal(status, 0, out + err);
+    assert.match(out, /crowded: warning: .* plan of 60Gi per rank, so retry 1 of 2 .* set memory\.budget: 51Gi/);
+    assert.match(out, /crowded: warning: .* plan of 51Gi per rank, so retry 2 of 2 .* set memory\.budget: 43\.4Gi/);
+  });
+
   it('prints the reason and the log tail of the failed worker', async () => {
     const path = manifest('doomed', 'fail-once', { failurePolicy: { maxRestarts: 0 } });
     const { status, out } = await run('run', path);

@@ -27,6 +27,7 @@ import { isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
+import { withLoweredBudget } from './failure/memory-retries.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
@@ -137,19 +138,16 @@ export function observe(
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
   const checked = validateTrainingJob(manifest);
+  const status = readStatus(written.data, pods);
+  const spec = checked.ok ? withJobDefaults(checked.job.spec, status.defaults) : undefined;
   const own = report?.job.uid === uid ? report : undefined;
   return {
     stored,
     identity,
     deleting: deletionTimestamp !== undefined,
-    job: checked.ok
-      ? atCurrentSize(
-          { ...identity, labels, annotations, spec: withJobDefaults(checked.job.spec, written.data?.defaults) },
-          written.data ?? {},
-        )
-      : undefined,
+    job: spec && withLoweredBudget(atCurrentSize({ ...identity, labels, annotations, spec }, status), status),
     problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
-    status: readStatus(written.data, pods),
+    status,
     written: written.data ?? (stored.status as object),
     pods,
     standby: owned.filter(isStandby),

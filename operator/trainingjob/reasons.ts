@@ -53,6 +53,8 @@ export const conditionReasons = [
   'ExitCodeUnknown',
   'Killed',
   'OutOfMemory',
+  'SmallerPlan',
+  'NotLowered',
   'DeviceFailed',
   'Unknown',
   'PodFailed',

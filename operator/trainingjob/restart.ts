@@ -5,6 +5,7 @@ import {
   configVariable,
   labels,
   parseRank,
+  type StartupPlan,
   type TerminationMessage,
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
@@ -38,6 +39,7 @@ export interface Termination {
   reason: string;
   message: string;
   step?: number;
+  startupPlan?: StartupPlan;
   timeMs: number;
 }
 
@@ -170,6 +172,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
       ? 'the environment variables exceed the limit of the kernel; shorten training.parameters or env of the container'
       : reported?.message || excerpt || failureMessages[kind],
     ...(reported?.step === undefined ? {} : { step: reported.step }),
+    ...(reported?.startupPlan && { startupPlan: reported.startupPlan }),
     timeMs: Number.isNaN(finishedMs) ? nowMs : finishedMs,
   };
 }

@@ -146,6 +146,8 @@ describe('worker processes @e2e', function () {
     const { code, termination } = await only!.ended;
     assert.equal(code, 12, only!.output);
     assert.deepEqual([termination?.class, termination?.reason], ['outOfMemory', 'OutOfMemory']);
+    assert.equal(termination?.startupPlan?.device, 'cpu');
+    assert.ok(termination.startupPlan.peakBytes > 2 ** 31);
     assert.match(
       termination?.message ?? '',
       /^out of memory while running (\w+); set a lower memory\.budget, lower globalBatchSize, or use more workers \(at \1 → \[\d+, \d+\] \(layer 1, forward\), event \d+ of/,

@@ -1,4 +1,5 @@
 import type { exitCodes, FailureClass } from '@hayate/crds/exit-codes.ts';
+import type { StartupPlan } from '@hayate/crds/worker-config.ts';
 
 /** Why a worker exits: its exit code class, a machine-readable reason and a human-readable message. */
 export interface Termination {
@@ -9,6 +10,7 @@ export interface Termination {
   blamedRank?: number | undefined;
   /** For a lost peer: the class of its own failure, if it reported one. */
   rootClass?: FailureClass | undefined;
+  startupPlan?: StartupPlan | undefined;
 }
 
 export interface ComputeFailure extends Termination {

@@ -8,6 +8,7 @@ import {
   afterGroupFailure,
   exitCode,
   finished,
+  StartupPlanTracker,
   terminated,
   terminationOf,
   terminationText,
@@ -37,6 +38,31 @@ describe('terminationOf', () => {
       ['thrown text', 1],
     ];
     for (const [error, code] of cases) assert.equal(exitCode(terminationOf(error)), code, String(error));
+  });
+});
+
+describe('StartupPlanTracker', () => {
+  const outOfMemory = { class: 'outOfMemory', reason: 'OutOfMemory', message: 'm' } as const;
+
+  it('names the estimate while compiling, and then the compiled peak until the step after the first update', () => {
+    const tracker = new StartupPlanTracker('gpu');
+    const peakBytes = () => tracker.attachTo(outOfMemory).startupPlan?.peakBytes;
+    assert.equal(peakBytes(), undefined);
+    tracker.compiling(99.5);
+    assert.equal(peakBytes(), 100);
+    tracker.built({ predictedPeakBytes: 90, gradientAccumulationSteps: 2 });
+    for (const expected of [90, 90, 90, undefined]) {
+      assert.equal(peakBytes(), expected);
+      tracker.stepped();
+    }
+  });
+
+  it('ignores the JavaScript heap and the memory of a peer', () => {
+    const tracker = new StartupPlanTracker('gpu');
+    tracker.compiling(100);
+    const heap = { ...outOfMemory, reason: 'HeapOutOfMemory' };
+    const peer = terminationOf(new MembershipError('peerLost', 'rank 1 failed first (outOfMemory)', 1));
+    for (const termination of [heap, peer]) assert.equal(tracker.attachTo(termination), termination);
   });
 });
 

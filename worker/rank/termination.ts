@@ -77,6 +77,39 @@ export function mayBeSecondary(termination: Termination, rank: number): boolean 
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
+/** Follows an attempt's plan until it has proven to fit, so that the operator can retry with a smaller one. */
+export class StartupPlanTracker {
+  readonly #device: string;
+  #peakBytes: number | undefined;
+  #stepsPerUpdate = 1;
+  #steps = 0;
+
+  constructor(device: string) {
+    this.#device = device;
+  }
+
+  compiling(estimatedPeakBytes: number | undefined): void {
+    this.#peakBytes = estimatedPeakBytes;
+  }
+
+  built(summary: { predictedPeakBytes: number; gradientAccumulationSteps: number }): void {
+    this.#peakBytes = summary.predictedPeakBytes;
+    this.#stepsPerUpdate = summary.gradientAccumulationSteps;
+  }
+
+  stepped(): void {
+    this.#steps += 1;
+  }
+
+  /** Adds the plan if the engine ran out of memory with it. The JavaScript heap does not depend on the budget. */
+  attachTo(termination: Termination): Termination {
+    // The first update overlaps with the step after it, so only that step has run all of the plan.
+    const hasFitted = this.#steps > this.#stepsPerUpdate;
+    if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
+    return { ...termination, startupPlan: { device: this.#device, peakBytes: Math.ceil(this.#peakBytes) } };
+  }
+}
+
 export function exitCode({ class: cause }: Termination): number {
   return cause === 'killed' || cause === 'unknown' ? 1 : exitCodes[cause];
 }
@@ -97,7 +130,7 @@ export function terminationText(termination: Termination, rank: number, last?: W
     last && isLong
       ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, data: undefined, warnings }
       : last;
-  const { class: cause, reason, step, blamedRank } = termination;
+  const { class: cause, reason, step, blamedRank, startupPlan } = termination;
   const text = (message: string) =>
     JSON.stringify({
       class: cause,
@@ -106,6 +139,7 @@ export function terminationText(termination: Termination, rank: number, last?: W
       ...(step === undefined ? {} : { step }),
       message,
       ...(blamedRank === undefined ? {} : { blamedRank }),
+      ...(startupPlan === undefined ? {} : { startupPlan }),
       ...(report === undefined ? {} : { report }),
     } satisfies TerminationMessage);
   let message = termination.message;

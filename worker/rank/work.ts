@@ -31,7 +31,14 @@ import { openShardGroup, requireSharedStorage, type ShardGroup } from './state/s
 import type { TransferCounter } from './state/transfer-counter.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import type { Telemetry } from './telemetry/telemetry.ts';
-import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
+import {
+  afterGroupFailure,
+  mayBeSecondary,
+  StartupPlanTracker,
+  terminated,
+  terminationOf,
+  WorkerError,
+} from './termination.ts';
 
 interface Resources {
   telemetry: Telemetry;
@@ -66,6 +73,7 @@ class Attempt {
   readonly #resources: Resources;
   readonly #failure = new FirstFailure();
   readonly #tracker = new ValidationTracker();
+  readonly #startupPlan: StartupPlanTracker;
   readonly #joined = Promise.withResolvers<Group>();
   readonly #gracePeriodEnd = Promise.withResolvers<void>();
   readonly #shardServices = new DisposableStack();
@@ -87,6 +95,7 @@ class Attempt {
     const { announcements, credentials } = retained;
     this.#context = context;
     this.#resources = resources;
+    this.#startupPlan = new StartupPlanTracker(context.settings.device);
     if (config.rank === 0 && !onlyEvaluates(config)) this.#saver = openSaver(context, this.#failure, telemetry);
     this.#describeFolder = folderDescriber(context);
     this.#pretrained = new PretrainedFiles(context, (download) => {
@@ -177,6 +186,7 @@ class Attempt {
     const { telemetry, retained, build, open } = this.#resources;
     const { compute } = build;
     const built = await this.#failure.race(build.building);
+    this.#startupPlan.built(built);
     telemetry.enter('connecting');
     group.coordinator?.offerExecutables(retained.executables);
     this.#context.log.info('joined the process group and built the model');
@@ -295,8 +305,8 @@ class Attempt {
   async abort(error: unknown): Promise<WorkerError> {
     const { telemetry, retained, unwind } = this.#resources;
     const cause = await firstCause(error, this.#group, this.#context, telemetry.stepsDone);
-    unwind.defer(() => this.#backend?.abort(cause.termination.blamedRank ?? retained.announcements.latest.rank));
-    return cause;
+    unwind.defer(() => this.#backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
+    return new WorkerError(this.#startupPlan.attachTo(cause), { cause: error });
   }
 
   /** Logs a warning and has rank 0 report it, so that it becomes a condition of the job. */
@@ -323,10 +333,12 @@ class Attempt {
         this.#pretrained.prefetch(report).catch(this.#failure.fail);
         return void this.#earlyLoad.start(report.source.name).catch(this.#failure.fail);
       case 'layout':
+        this.#startupPlan.compiling(report.estimatedPeakBytes);
         return this.#earlyLoad.propose(report.layout);
       case 'completions':
         return telemetry.generated(report);
       case 'step':
+        this.#startupPlan.stepped();
         telemetry.stepped(report);
         this.#group?.member.stepped(report.step, report.loss ?? Number.NaN, telemetry.stepTotals);
         if (report.warning !== undefined) log.warn(report.warning);
@@ -397,7 +409,7 @@ async function firstCause(
   group: Group | undefined,
   { config: { rank }, stopping, fabric }: Context,
   step: number,
-): Promise<WorkerError> {
+): Promise<Termination> {
   const termination = fabric ? explainFailure(terminationOf(error), fabric()) : terminationOf(error);
   const isSecondary = mayBeSecondary(termination, rank);
   const cause = {
@@ -411,7 +423,7 @@ async function firstCause(
   const reported = isSecondary
     ? afterGroupFailure(terminationOf(rootCause ?? error), rank, stopping.aborted)
     : termination;
-  return new WorkerError({ step, ...reported }, { cause: error });
+  return { step, ...reported };
 }
 
 export interface TrainResult {

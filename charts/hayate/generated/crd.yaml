@@ -1366,6 +1366,44 @@ versions:
                     time:
                       type: string
                       format: date-time
+              memoryRetries:
+                type: array
+                description: Lower budgets after a job without memory.budget ran out of device memory at startup, newest first.
+                maxItems: 16
+                items:
+                  type: object
+                  required:
+                    - attempt
+                    - specHash
+                    - planBytes
+                    - budget
+                    - message
+                  properties:
+                    attempt:
+                      type: integer
+                      description: The attempt whose failure led to this retry.
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                    specHash:
+                      type: string
+                      description: Identifies the spec and the number of workers to which the retry applies.
+                      maxLength: 64
+                    planBytes:
+                      type: integer
+                      description: Predicted peak per rank of the plan that ran out of memory.
+                      format: int64
+                    budget:
+                      type: string
+                      description: What the workers get as memory.budget.
+                      maxLength: 32
+                    message:
+                      type: string
+                      description: The worker's error.
+                      maxLength: 1024
+                    isInfeasible:
+                      type: boolean
+                      description: No plan fits this budget, so it is no longer used.
               avoidedNodes:
                 type: object
                 description: Nodes that the current attempt avoids after recent failures. required is false if the job did not fit on the other nodes.

@@ -201,7 +201,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   return { state: validated.state, events: [...events, ...validated.events] };
 }
 
-const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue']);
+const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
 
 /** Marks `warnings` as printed in `state`. Each arrives twice: in a report, and joined with others in a condition. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {

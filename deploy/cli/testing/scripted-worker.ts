@@ -1,7 +1,8 @@
 /**
  * A fake worker that follows the worker protocol without training. The `SCRIPT` environment variable selects its
  * behavior: `steps` (default) runs 20 ms steps, `fail-once` fails rank 1 in attempt 1, `hang` never exits and
- * ignores SIGTERM, and `unseen` reports no progress, but saves step 7 on SIGTERM.
+ * ignores SIGTERM, `unseen` reports no progress, but saves step 7 on SIGTERM, and `crowded` runs out of GPU memory in
+ * rank 1 at startup unless its budget is below 50Gi.
  */
 export const scriptedWorker = `
 const fs = require('node:fs');
@@ -9,6 +10,12 @@ const config = JSON.parse(process.env.HAYATE_CONFIG);
 const { rank, worldSize, job, training } = config;
 const how = process.env.SCRIPT ?? 'steps';
 console.log('rank ' + rank + ' of ' + worldSize + ' begins, attempt ' + job.attempt);
+const planGiB = parseFloat(config.memory.budget ?? '60Gi');
+if (how === 'crowded' && rank === 1 && planGiB >= 50) {
+  fs.writeFileSync(process.env.HAYATE_TERMINATION_LOG, JSON.stringify({ class: 'outOfMemory', reason: 'OutOfMemory',
+    rank, message: 'cannot allocate 3 GiB', startupPlan: { device: 'gpu', peakBytes: planGiB * 2 ** 30 } }));
+  process.exit(12);
+}
 let step = 0;
 const report = () => ({ job: { uid: job.uid, attempt: job.attempt }, step, totalSteps: training.steps, loss: 2 / (1 + step),
   samplesPerSecond: 1000, stepSeconds: 0.02, exposedCommunicationSeconds: 0.001, engine: 'scripted' });
@@ -22,7 +29,7 @@ if (how === 'unseen') process.on('SIGTERM', () => fs.writeFileSync(process.env.H
   class: 'interrupted', reason: 'Interrupted', rank, message: '', report: { ...report(), checkpoint: { step: 7, time: '' } } })));
 if (how === 'hang') process.on('SIGTERM', () => {}); else process.on('SIGTERM', () => process.exit(143));
 const timer = setInterval(() => {
-  if (how === 'hang' || how === 'unseen') return;
+  if (how === 'hang' || how === 'unseen' || (how === 'crowded' && planGiB >= 50)) return;
   step++;
   if (how === 'fail-once' && job.attempt === 1 && rank === 1 && step === 3) {
     console.error('about to fail');

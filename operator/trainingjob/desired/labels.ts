@@ -16,6 +16,8 @@ export interface Job {
   spec: TrainingJobSpec;
   /** The full size of an elastic job, whose `spec.workers.replicas` is its current size. See `atCurrentSize`. */
   maxReplicas?: number;
+  /** Stands in for an unset `spec.memory.budget`. See `withLoweredBudget`. */
+  loweredBudget?: string;
 }
 
 export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate' } as const;

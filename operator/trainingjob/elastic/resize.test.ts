@@ -53,8 +53,8 @@ class Pool extends SimulatedCluster {
   }
 
   /** Fails every worker of an attempt with 3 workers. */
-  failAtThree(reason: string, exitCode: number): void {
-    const message = JSON.stringify({ class: 'any', reason, rank: 0, message: 'it does not work' });
+  failAtThree(reason: string, exitCode: number, fields: object = {}): void {
+    const message = JSON.stringify({ class: 'any', reason, rank: 0, message: 'it does not work', ...fields });
     this.onStart = (name) =>
       this.status.workers?.desired === 3 ? this.terminate(name, exitCode, { message }) : this.run(name);
   }
@@ -156,6 +156,21 @@ describe('an elastic job', () => {
       assert.match(pool.outlook, /3 (or fewer )?workers, and will not try that again/);
     });
   }
+
+  it('tries two smaller plans at a size before it excludes that, and uses their budget only there', () => {
+    const pool = new Pool(3);
+    pool.failAtThree('OutOfMemory', exitCodes.outOfMemory, { startupPlan: { device: 'gpu', peakBytes: 2 ** 36 } });
+    pool.advance(600);
+    assert.deepEqual([pool.sizes, pool.status.restarts?.counted], [[3, 4], 0]);
+    assert.deepEqual(
+      pool.status.memoryRetries?.map(({ budget }) => budget),
+      ['46.2Gi', '54.4Gi'],
+    );
+    pool.setNode(3, true);
+    pool.advance(600);
+    assert.deepEqual([pool.status.phase, pool.condition('MemoryBudgetLowered')], ['Running', 'False NotLowered']);
+    assert.doesNotMatch(JSON.stringify(pool.pods.list()), /budget/);
+  });
 
   it('frees a GPU that is too little for a larger size, and tries again later or with a new node', () => {
     const pool = new Pool(3);

@@ -75,6 +75,8 @@ function observedWithNewExclusion(observed: Observed, job: Job, { status: planne
   const [latest] = failures;
   if (latest === undefined || latest.attempt !== status.attempt || isBetweenAttempts(status)) return undefined;
   if (replicas === job.maxReplicas || conditionOf(planned, 'Failed')?.reason === 'FailurePolicy') return undefined;
+  const triesSmallerPlan = planned.memoryRetries?.[0]?.attempt === status.attempt;
+  if (triesSmallerPlan) return undefined;
   const exclusion = exclusionAfter(latest, replicas);
   if (exclusion === undefined) return undefined;
   const excluded = [exclusion, ...(status.elastic?.excluded ?? [])].slice(0, maxElasticEntries);

@@ -36,6 +36,7 @@ const historyLength = 10;
  * Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first.
  * @param isNodeSuspect true if a non-retryable failure may not recur on another node
  * @param savedMs time of the last checkpoint that outlives the pods
+ * @param isMemoryRetry true if the next attempt tries a smaller plan. Such retries have their own limit.
  */
 export function decideRestart(
   termination: Termination,
@@ -45,6 +46,7 @@ export function decideRestart(
   policy: TrainingJobSpec['failurePolicy'],
   isNodeSuspect = false,
   savedMs = 0,
+  isMemoryRetry = false,
 ): RestartDecision {
   const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
   const reason = capitalised(termination.class);
@@ -68,8 +70,8 @@ export function decideRestart(
   // The first shortage may be another tenant's doing. One that recurs without progress is the job's own.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
-  const counted =
-    action === undefined ? isOwnShortage || !uncountedCauses.has(termination.class) : action === 'Restart';
+  const isExcused = isMemoryRetry || (uncountedCauses.has(termination.class) && !isOwnShortage);
+  const counted = action === undefined ? !isExcused : action === 'Restart';
   if (counted && restarts >= policy.maxRestarts) {
     const used =
       policy.maxRestarts === 0

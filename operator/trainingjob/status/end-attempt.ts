@@ -6,6 +6,7 @@ import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import { lossOf } from '../failure/lost-nodes.ts';
+import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
 import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
@@ -22,23 +23,27 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   if (isRecovering(status) && (termination.class === 'peerLost' || termination.class === 'configuration'))
     return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
+  const memory = decideMemoryRetry(termination, job, status);
   const decision = decideRestart(
-    termination,
+    memory.termination,
     attempt,
     status.failures ?? [],
     counted - recovered,
     job.spec.failurePolicy,
     isNodeSuspect(termination, status, observed.pods),
     status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0,
+    memory.isRetry,
   );
   const { reason, failures } = decision;
-  const base = { ...status, failures, workers: countWorkers(observed, job) };
+  const isRetryCancelled = memory.isRetry && decision.kind === 'fail';
+  const memoryRetries = isRetryCancelled ? undefined : memory.retries;
+  const base = { ...status, failures, ...(memoryRetries && { memoryRetries }), workers: countWorkers(observed, job) };
   const message = `attempt ${attempt}: ${decision.message}`;
   if (decision.kind === 'fail') return fail({ ...observed, status: base }, reason, message);
   const delayMs = backoffMs(job, failures);
   const nextTime = new Date(nowMs + delayMs).toISOString();
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
-  const recovery = recoveryAfter(observed, job, termination);
+  const recovery = memoryRetries ? undefined : recoveryAfter(observed, job, termination);
   const ended = { ...base, ...(recovery && { recovery }), restarts: { ...status.restarts, ...restarts, nextTime } };
   const next = completeStatus(observed, ended, [
     accepted,
@@ -49,7 +54,8 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const replaced = replacedIn(recovery, attempt + 1).length;
   const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
   const event = warning('Restarting', `${message}; ${action}${when}`);
-  return { actions: [], status: next, events: [event] };
+  const lowered = memory.isRetry ? loweredBudgetCondition(job, next) : [];
+  return { actions: [], status: next, events: [event, ...lowered.map((each) => warning(each.type, each.message))] };
 }
 
 /** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */

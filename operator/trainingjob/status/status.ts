@@ -10,6 +10,7 @@ import type { EventContent } from '../../kube/events.ts';
 import { conditionOf, type DesiredCondition, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
 import { lossOf } from '../failure/lost-nodes.ts';
+import { loweredBudgetCondition } from '../failure/memory-retries.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
@@ -33,6 +34,7 @@ export function completeStatus(
     ...dataCondition(observed),
     ...overdueCondition(observed),
     ...workerWarningConditions(observed),
+    ...loweredBudgetCondition(observed.job, status),
   ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
   if (next.phase !== 'Starting') {

@@ -55,6 +55,12 @@ describe('the exit status of a multi-process worker', () => {
     assert.deepEqual([end.exitCode, end.class, end.rank, end.report?.step], [0, 'done', 0, 7]);
   });
 
+  it('keeps the plan of a rank that ran out of memory', () => {
+    const startupPlan = { device: 'gpu', peakBytes: 1024 };
+    const logged = { class: 'outOfMemory', reason: 'OutOfMemory', rank: 1, message: 'm', startupPlan };
+    assert.deepEqual(endOf(ended(0, 10), ended(1, 12, { logged })).startupPlan, startupPlan);
+  });
+
   it("comes from the root cause, not from ranks that lost a peer, and includes rank 0's report", () => {
     const logged = { class: 'peerLost', reason: 'PeerLost', rank: 0, message: 'lost rank 2', report };
     const end = endOf(

@@ -63,6 +63,7 @@ const built: BuildSummary = {
   hostBytes: 0,
   planHash: '',
   predictedPeakBytes: 10,
+  gradientAccumulationSteps: 1,
   stockPeakBytes: 20,
   engine: 'xla',
   layers: 1,

@@ -1,0 +1,107 @@
+/** Lowers the memory budget of a job that has none, after it ran out of device memory at startup. */
+import { createHash } from 'node:crypto';
+import { type MemoryRetry, maxMemoryRetryEntries } from '@hayate/crds/memory.ts';
+import { parseQuantity } from '@hayate/crds/quantity.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { DesiredCondition } from '../conditions.ts';
+import type { Job } from '../desired/labels.ts';
+import type { Termination } from '../restart.ts';
+
+const maxRetries = 2;
+/** Budgets are shares of the failed plan, not of its budget: the plan may have been far below that. */
+const retryShare = 0.85;
+/** After no plan fitted {@link retryShare}. */
+const cautiousShare = 0.95;
+
+export interface MemoryDecision {
+  /** The cause to record. A refusal of the operator's own budget becomes the failure that led to it. */
+  termination: Termination;
+  /** The new `status.memoryRetries`, if that changes. The budget then changes too, so no pod can be kept. */
+  retries?: MemoryRetry[];
+  /** Whether the next attempt tries a smaller plan. */
+  isRetry: boolean;
+}
+
+/** Decides on the budget after a failed attempt. Once the retries are used up, the failure policy alone applies. */
+export function decideMemoryRetry(termination: Termination, job: Job, status: TrainingJobStatus): MemoryDecision {
+  const unchanged = { termination, isRetry: false };
+  if (job.spec.memory.budget !== undefined) return unchanged;
+  const { attempt = 0, memoryRetries = [] } = status;
+  const tried = retriesOf(job, status);
+  const current = tried.find(isFeasible);
+  const mayRetry = tried.length < maxRetries;
+  const retry = (planBytes: number, share: number, message: string, earlier: readonly MemoryRetry[]) => {
+    const sizes = { planBytes, budget: quantityOf(share * planBytes) };
+    return [{ attempt, specHash: specHashOf(job), ...sizes, message }, ...earlier].slice(0, maxMemoryRetryEntries);
+  };
+
+  if (current !== undefined && termination.reason === 'MemoryBudget') {
+    const { exitCode: _ofRefusal, ...pod } = termination;
+    const message = `${current.message}; no plan fits the lowered budget of ${current.budget}`;
+    const original: Termination = { ...pod, class: 'outOfMemory', reason: 'OutOfMemory', message };
+    const marked = memoryRetries.map((each) => (each === current ? { ...each, isInfeasible: true } : each));
+    const retries = mayRetry ? retry(current.planBytes, cautiousShare, current.message, marked) : marked;
+    return { termination: original, retries, isRetry: mayRetry };
+  }
+
+  const { startupPlan, message } = termination;
+  if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
+  // One more pod is replaced before a new budget discards the survivors, which may hold the only copy of the state.
+  if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
+  if (!mayRetry) {
+    const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
+    return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
+  }
+  // A worker also compiles a plan whose estimate exceeds the budget, if it has no smaller one.
+  const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
+  return { termination, retries: retry(planBytes, retryShare, message.slice(0, 768), memoryRetries), isRetry: true };
+}
+
+/** Gives a job, at its current size, the budget of its latest retry. */
+export function withLoweredBudget(job: Job, status: TrainingJobStatus): Job {
+  const current = retriesOf(job, status).find(isFeasible);
+  return current === undefined ? job : { ...job, loweredBudget: current.budget };
+}
+
+/** Empty for a job that has never retried. */
+export function loweredBudgetCondition(job: Job | undefined, status: TrainingJobStatus): DesiredCondition[] {
+  if (job === undefined || status.memoryRetries === undefined) return [];
+  const type = 'MemoryBudgetLowered';
+  const tried = retriesOf(job, status);
+  const current = tried.find(isFeasible);
+  if (current === undefined) {
+    const why = tried.length > 0 ? 'no smaller plan exists' : 'the spec or the number of workers has changed';
+    return [{ type, status: false, reason: 'NotLowered', message: `the lowered budget no longer applies: ${why}` }];
+  }
+  const { planBytes, budget } = current;
+  const message =
+    `the job ran out of device memory at startup with a plan of ${quantityOf(planBytes)} per rank, so retry ` +
+    `${tried.length - tried.indexOf(current)} of ${maxRetries} plans within ${budget}, which may be slower; ` +
+    `restarts keep this budget; set memory.budget: ${budget} to start with it next time`;
+  return [{ type, status: true, reason: 'SmallerPlan', message }];
+}
+
+/** The retries that apply to the job as it is now, newest first. */
+function retriesOf(job: Job, { memoryRetries }: TrainingJobStatus): MemoryRetry[] {
+  if (memoryRetries === undefined) return [];
+  const specHash = specHashOf(job);
+  return memoryRetries.filter((each) => each.specHash === specHash);
+}
+
+function isFeasible({ isInfeasible }: MemoryRetry): boolean {
+  return isInfeasible !== true;
+}
+
+/** A budget that suits one model, GPU or number of workers may be infeasible or needlessly slow for another. */
+function specHashOf({ spec }: Job): string {
+  const { replicas, processesPerWorker, resourceName, template } = spec.workers;
+  const { steps: _steps, epochs: _epochs, ...training } = spec.training;
+  const inputs = [replicas, processesPerWorker, resourceName, template, training, spec.memory];
+  return createHash('sha256').update(JSON.stringify(inputs)).digest('hex').slice(0, 16);
+}
+
+/** Three significant digits, as a value of `memory.budget`. */
+function quantityOf(bytes: number): string {
+  const unit = ['Gi', 'Mi'].find((each) => bytes >= parseQuantity(`1${each}`)!) ?? 'Ki';
+  return `${Number((bytes / parseQuantity(`1${unit}`)!).toPrecision(3))}${unit}`;
+}
