@@ -152,8 +152,8 @@ function defineCommands(program: Command) {
       'Prints whether each job fits, its time per update and in total, and what limits it. It plans as the workers ' +
         "do. If the workers' engine or GPU is not available on this machine, memory is estimated from tensor shapes.",
       "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
-        'nodeSelector, or an H100. After npx hayate install gpu, which needs no GPU, --gpu also compiles the step and ' +
-        'reports the memory that XLA needs.',
+        'nodeSelector or node affinity, or an H100. a100 is the model with 80 GB. After npx hayate install gpu, which ' +
+        'needs no GPU, --gpu also compiles the step and reports the memory that XLA needs.',
       'With --world-size, also predicts the step time, its lower bound and the exposed communication time. It plans ' +
         'the sharding for each size, and says what would help a job that waits for the network. For a ' +
         "single world size without sharding, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +

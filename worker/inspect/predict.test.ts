@@ -146,6 +146,9 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       gpu: { name: 'l4', isAssumed: false },
       forecast: { fewerPods: undefined },
     });
+    const { gpu } = await forecastOn('1Tbit/s', { 'karpenter.k8s.aws/instance-gpu-name': 'a100' });
+    assert.partialDeepStrictEqual(gpu, { name: 'a100-40gb', memoryBytes: 39 * 2 ** 30, isAssumed: true });
+    assert.match(gpu?.assumption ?? '', /smallest of .*A100-40GB, A100$/);
   });
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {

@@ -29,7 +29,7 @@ import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
-import { defaultGpu, type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
+import type { GpuModel } from '../engine/gpu-models.ts';
 import { isInstalled } from '../engine/install/xla/paths.ts';
 import { openEngine } from '../engine/open.ts';
 import { elementsOf } from '../engine/tensor.ts';
@@ -55,6 +55,7 @@ import { checkEpochs } from '../validation/schedule.ts';
 import { checkInputs, type InputCheck, unavailableReason } from './check-inputs.ts';
 import { forecast, predictTradeOff } from './forecast.ts';
 import { DryRunError, type DryRunOptions, type Prediction, type Scaling, type ScalingOptions } from './prediction.ts';
+import { selectedGpu } from './selected-gpu.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
@@ -115,9 +116,8 @@ async function predictOn(
   const { checksInputs, isVerbose, link } = options;
   const { training, workers, memory, communication } = spec;
   const lacksGpu = engine === undefined && settings.device === 'gpu' && !checksInputs;
-  const namedGpu = options.gpu ?? (lacksGpu ? selectedGpu(workers) : undefined);
-  const isAssumed = lacksGpu && namedGpu === undefined;
-  const gpu = isAssumed ? defaultGpu : namedGpu;
+  const selected = lacksGpu && options.gpu === undefined ? selectedGpu(workers) : undefined;
+  const { gpu = options.gpu, isAssumed = false, assumption } = selected ?? {};
   const ranks = worldSizeOf(workers);
   const { batchSize } = splitBatch(training.globalBatchSize, ranks);
   const directory = programDirectory(env, cwd);
@@ -209,7 +209,7 @@ async function predictOn(
       engine: deviceless ? ('xla' as const) : engine?.name,
       requestedSharding: memory.sharding,
       ...predictMemory(planned),
-      ...(gpu && { gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed } }),
+      ...(gpu && { gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed, assumption } }),
       steps: duration?.steps ?? training.steps,
       ...(speed && { forecast: speed }),
       ...(isVerbose && {
@@ -226,20 +226,14 @@ async function predictOn(
         ? error.message
         : failureOf(error, undefined, moduleFile(training.program, directory)).message;
     const isOfAssumedGpu = isAssumed && (error as { code?: unknown }).code === 'memoryBudget';
-    const assumption = isOfAssumedGpu
-      ? `; this assumes an ${defaultGpu.name.toUpperCase()}, so name your GPU with --gpu`
+    const why = assumption === undefined ? '' : ` (${assumption})`;
+    const caveat = isOfAssumedGpu
+      ? `; this assumes the ${gpu?.name.toUpperCase()}${why}, so name your GPU with --gpu`
       : '';
-    throw new DryRunError(message + assumption, { cause: error });
+    throw new DryRunError(message + caveat, { cause: error });
   } finally {
     engine?.dispose();
   }
-}
-
-/** The GPU that the pods' node selector names, as with `nvidia.com/gpu.product: NVIDIA-L40S`. */
-function selectedGpu({ template }: TrainingJobSpec['workers']): GpuModel | undefined {
-  const labels = Object.entries((template?.spec?.['nodeSelector'] ?? {}) as Record<string, string>);
-  const names = labels.flatMap(([key, value]) => (/gpu|accelerator/.test(key) ? value.replaceAll('-', ' ') : []));
-  return names.map((name) => gpuModelOf(name) ?? gpuModelOf(name.toUpperCase())).find((gpu) => gpu !== undefined);
 }
 
 /** Shares its cache with local runs, which then start without compiling. */

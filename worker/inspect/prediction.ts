@@ -36,8 +36,8 @@ export interface Prediction {
   settings: EngineSettings;
   /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
   engine: EngineName | undefined;
-  /** Set if the job is planned for a GPU other than this machine's. It `isAssumed` if nothing names its model. */
-  gpu?: { name: string; memoryBytes: number; isAssumed: boolean };
+  /** Set if the job is planned for a GPU other than this machine's. See `SelectedGpu`. */
+  gpu?: { name: string; memoryBytes: number; isAssumed: boolean; assumption?: string | undefined };
   /** Those that training changes. */
   parameters: number;
   frozenParameters: number;

@@ -40,6 +40,11 @@ describe('summaryLines', () => {
     ]);
   });
 
+  it('says why it assumes a GPU', () => {
+    const gpu = { name: 'l4', memoryBytes: 22 * gib, isAssumed: true, assumption: 'the smallest of L4, B200' };
+    assert.equal(summaryLines({ ...prediction, gpu }, forecast)[1], '  assumed   the smallest of L4, B200');
+  });
+
   it('leads with host memory if a pod has too little', () => {
     const [verdict] = summaryLines(prediction, { ...forecast, podMemoryBytes: 64 * gib });
     assert.match(verdict!, /^chat needs 80Gi of host memory per pod, but has 64Gi; otherwise it fits/);

@@ -5,11 +5,13 @@ import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../form
 /** Says whether a job fits, how long it takes and what limits it. */
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
+  const { assumption } = prediction.gpu ?? {};
   const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
   const alternative = (text: string, { hostBytes }: { hostBytes: number }) =>
     row('', hostBytes > podMemoryBytes ? `${text} A pod then needs ${memoryRequest(hostBytes)} of host memory.` : text);
   return [
     verdict(prediction, forecast),
+    ...(assumption === undefined ? [] : [row('assumed', assumption)]),
     row('update', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
     row('job', jobText(prediction, forecast)),
     row('limit', limitText(forecast)),

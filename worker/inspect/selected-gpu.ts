@@ -1,0 +1,153 @@
+/** Reads the GPU of a job from the node labels that its pods require. */
+import { acceleratorOf } from '@hayate/crds/accelerator.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { z } from 'zod';
+import { defaultGpu, type GpuModel, gpuModelOf, gpuModels } from '../engine/gpu-models.ts';
+import { formatBytes } from '../format.ts';
+
+export interface SelectedGpu {
+  gpu: GpuModel;
+  /** Whether the job may get something else. */
+  isAssumed: boolean;
+  /** What is assumed, and why. Unset if the job says nothing about its GPU. */
+  assumption?: string;
+}
+
+const requirement = z.object({ key: z.string(), operator: z.string(), values: z.array(z.string()).default([]) });
+type Requirement = z.output<typeof requirement>;
+
+const nodeSelectorTerms = z.array(z.object({ matchExpressions: z.array(requirement).default([]) })).min(1);
+const requiredAffinity = z.object({
+  nodeAffinity: z.object({ requiredDuringSchedulingIgnoredDuringExecution: z.object({ nodeSelectorTerms }) }),
+});
+
+/** Labels of Kubernetes and Karpenter whose values are machine types, or their families. */
+const machineKey = /\/(instance-type|instance-family|sku-name)$/;
+/** Labels of NVIDIA's GPU feature discovery, GKE, Karpenter and EKS whose values are GPU models. */
+const modelKey = /\/(gpu\.product|gke-accelerator|instance-gpu-name|sku-gpu-name)$|^k8s\.amazonaws\.com\/accelerator$/;
+/** Labels of the same whose values are MiB per GPU. */
+const memoryKey = /\/(gpu\.memory|instance-gpu-memory)$/;
+
+/** From the lists of GPU machine types of Compute Engine, EC2 and Azure, in that order on each line. */
+const machineTypes: Readonly<Record<string, RegExp>> = {
+  l4: /^g2-standard|^gr?6(\.|$)/,
+  l40s: /^g6e(\.|$)/,
+  'a100-40gb': /^a2-(high|mega)gpu|^p4d(\.|$)|^standard_nd96asr_v4$/,
+  a100: /^a2-ultragpu|^p4de(\.|$)|^standard_nd96amsr?_a100_v4$/,
+  'a100-pcie': /^standard_nc\d+ads_a100_v4$/,
+  h100: /^a3-(high|mega|edge)gpu|^p5(\.|$)|^standard_nd\w+_h100_v5$/,
+  'h100-nvl': /^standard_nc\w+_h100_v5$/,
+  h200: /^a3-ultragpu|^p5en?(\.|$)|^standard_nd\w+_h200_v5$/,
+  b200: /^a4-highgpu|^p6-b200/,
+  gb200: /^a4x-highgpu|^p6e-gb200|^standard_nd\w+_gb200_v6$/,
+};
+
+/** CUDA reports up to this much less than the memory in a label. */
+const labelMargin = 0.04;
+
+/**
+ * The GPU to plan for, from `nodeSelector`, required node affinity and the name of the GPU resource. Of several
+ * possible models, it is the one with the least memory.
+ */
+export function selectedGpu(workers: Pick<TrainingJobSpec['workers'], 'resourceName' | 'template'>): SelectedGpu {
+  const terms = termsOf(workers.template.spec ?? {});
+  const allowed = terms.map(allowedBy);
+  const models = [...new Set(allowed.flatMap((each) => each.models))].sort(
+    (a, b) => a.memoryBytes - b.memoryBytes || a.flopsPerSecond.bfloat16 - b.flopsPerSecond.bfloat16,
+  );
+  const unknown = [...new Set(allowed.flatMap((each) => each.unknown))];
+  const [model = defaultGpu] = models;
+  const isOpen = allowed.some((each) => each.models.length + each.unknown.length === 0);
+  const reasons: string[] = [];
+  if (models.length > 1)
+    reasons.push(
+      `the smallest of those that the labels allow: ${models.map(({ name }) => name.toUpperCase()).join(', ')}`,
+    );
+  if (unknown.length > 0) reasons.push(`Hayate has no figures for ${unknown.join(', ')}, so the job may not fit there`);
+  if (isOpen && models.length > 0) reasons.push('one term of the node affinity allows any GPU');
+
+  const required = terms.flat().filter(({ operator }) => operator === 'In');
+  const labels = required.flatMap(({ key, values }) => values.map((value) => `${key}=${value}`));
+  const texts = [acceleratorOf(workers), ...labels];
+  const migBytes = Math.min(...texts.map((text) => 1e9 * Number(/\dg\.(\d+)gb/.exec(text)?.[1] ?? Infinity)));
+  const wholeBytes = models[0]?.memoryBytes ?? leastMemoryBytes(terms.flat()) ?? model.memoryBytes;
+  const memoryBytes = Math.min(migBytes, wholeBytes);
+  if (memoryBytes !== model.memoryBytes) {
+    const source = memoryBytes === migBytes ? 'of the MIG instance' : 'that the labels require';
+    reasons.push(`the ${formatBytes(memoryBytes)} ${source}, at the speed of a whole ${model.name.toUpperCase()}`);
+  }
+  if (texts.some((text) => /-SHARED$|^nvidia\.com\/.*\.shared$|sharing-strategy=(?!none)/.test(text)))
+    reasons.push('all the memory of a shared GPU; set memory.budget to the share of a rank');
+
+  const gpu = { ...model, memoryBytes };
+  if (reasons.length === 0) return { gpu, isAssumed: models.length === 0 };
+  return { gpu, isAssumed: true, assumption: reasons.join('; ') };
+}
+
+/** A node must meet all requirements of one term. */
+function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requirement[][] {
+  const labels = Object.entries(nodeSelector as object);
+  const selected = labels.map(([key, value]) => ({ key, operator: 'In', values: [String(value)] }));
+  const required =
+    requiredAffinity.safeParse(affinity).data?.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution;
+  return required?.nodeSelectorTerms.map((term) => [...selected, ...term.matchExpressions]) ?? [selected];
+}
+
+/** The models that a term allows, and its values that name others. Both are empty if it names no GPU. */
+function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown: string[] } {
+  const named = term.flatMap(({ key, operator, values }) => {
+    const models = values.flatMap((value) => modelsOf(key, value));
+    const namesGpu = models.length > 0 || machineKey.test(key) || modelKey.test(key);
+    const unknown = values.filter((value) => modelsOf(key, value).length === 0);
+    return operator === 'In' && namesGpu ? { models, unknown } : [];
+  });
+  const recognized = named.filter(({ models }) => models.length > 0);
+  const mentioned = recognized.flatMap(({ models }) => models);
+  const common = mentioned.filter(
+    (model) => recognized.every(({ models }) => models.includes(model)) && term.every((each) => hasMemory(model, each)),
+  );
+  // One label whose values are all known rules out the unknown values of the others.
+  const isClosed = named.some(({ unknown }) => unknown.length === 0);
+  return {
+    models: common.length > 0 ? common : mentioned,
+    unknown: isClosed ? [] : named.flatMap((each) => each.unknown),
+  };
+}
+
+/** The models that a node with this label may have. Administrators also name them in labels of their own. */
+function modelsOf(key: string, value: string): GpuModel[] {
+  const withNames = (...names: string[]) => gpuModels.filter(({ name }) => names.includes(name));
+  if (machineKey.test(key)) {
+    // SageMaker HyperPod puts `ml.` before an EC2 instance type.
+    const type = value.toLowerCase().replace(/^ml\./, '');
+    return gpuModels.filter(({ name }) => machineTypes[name]?.test(type));
+  }
+  if (!/gpu|accelerator/.test(key)) return [];
+  if (key.endsWith('/gke-accelerator') && value === 'nvidia-tesla-a100') return withNames('a100-40gb');
+  const deviceName = value
+    .toUpperCase()
+    .replace(/-(MIG|SHARED).*/, '')
+    .replaceAll(/[-_]/g, ' ');
+  const model = gpuModelOf(deviceName);
+  if (model === undefined) return [];
+  const isOfAzure = key.endsWith('/sku-gpu-name');
+  if (model.name.startsWith('a100') && !/\b80GB\b/.test(deviceName) && !model.name.endsWith('40gb'))
+    return withNames(model.name, `${model.name}-40gb`, ...(isOfAzure ? ['a100-pcie'] : []));
+  return isOfAzure && model.name === 'h100' ? withNames('h100', 'h100-nvl') : [model];
+}
+
+/** True also if the requirement is not about memory. */
+function hasMemory({ memoryBytes }: GpuModel, { key, operator, values }: Requirement): boolean {
+  if (!memoryKey.test(key)) return true;
+  const ratios = values.map((mebibytes) => memoryBytes / (Number(mebibytes) * 2 ** 20));
+  if (operator === 'Gt') return ratios.every((ratio) => ratio > 1 - labelMargin);
+  return operator !== 'In' || ratios.some((ratio) => Math.abs(ratio - 1) <= labelMargin);
+}
+
+/** Undefined if no requirement gives a lower bound. */
+function leastMemoryBytes(requirements: readonly Requirement[]): number | undefined {
+  const bounds = requirements.filter(({ key, operator }) => memoryKey.test(key) && ['In', 'Gt'].includes(operator));
+  const mebibytes = bounds.flatMap(({ values }) => values.map(Number)).filter((value) => value > 0);
+  if (mebibytes.length === 0) return undefined;
+  return Math.floor((1 - labelMargin) * Math.min(...mebibytes) * 2 ** 20);
+}
