@@ -88,8 +88,8 @@ export class StartupPlanTracker {
     this.#device = device;
   }
 
-  compiling(estimatedPeakBytes: number | undefined): void {
-    this.#peakBytes = estimatedPeakBytes;
+  estimated(peakBytes: number): void {
+    this.#peakBytes = peakBytes;
   }
 
   built(summary: { predictedPeakBytes: number; gradientAccumulationSteps: number }): void {

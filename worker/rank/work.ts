@@ -332,8 +332,9 @@ class Attempt {
       case 'pretrained':
         this.#pretrained.prefetch(report).catch(this.#failure.fail);
         return void this.#earlyLoad.start(report.source.name).catch(this.#failure.fail);
+      case 'reserving':
+        return this.#startupPlan.estimated(report.peakBytes);
       case 'layout':
-        this.#startupPlan.compiling(report.estimatedPeakBytes);
         return this.#earlyLoad.propose(report.layout);
       case 'completions':
         return telemetry.generated(report);
