@@ -56,7 +56,11 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
       const poolBytes = request.reservePool?.(choice.reservedForBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
-      if (plan.peakBytes <= Math.min(machine.deviceBytes, poolBytes ?? Infinity)) return plan;
+      if (plan.peakBytes <= machine.deviceBytes) {
+        // A rank must not choose another plan because its own pool is too small. Reserving again reports that.
+        if (plan.peakBytes > (poolBytes ?? Infinity)) request.reservePool?.(plan.peakBytes);
+        return plan;
+      }
       plan = undefined;
     }
     const found = await searchAndCompile(planner, compile);
@@ -104,7 +108,7 @@ async function searchAndCompile(
   const fastest = await search.choose(Infinity);
   const choice = {
     strategy: chosen.strategy,
-    reservedForBytes: Math.max(estimatedBytes, plan.peakBytes),
+    reservedForBytes: estimatedBytes,
     note: chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
     rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
     estimate: chosen,

@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict';
 import type { MemoryPool } from '../engine/engine.ts';
-import { gpuModelOf } from '../engine/gpu-models.ts';
 import { estimatedTarget, memoryOptionsOf } from './plan-target.ts';
 
 const gib = 2 ** 30;
-const h100 = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf('NVIDIA H100'));
+/** Its allowances are 1.25 GiB for the context, 2 for executables and 4.5 for NCCL. */
+const gpu = { ...estimatedTarget({ device: 'gpu', precision: 'bfloat16' }), memory: { totalBytes: 80 * gib } };
 const ranks = { worldSize: 32, ranksPerPod: 8 };
 
 describe('memoryOptionsOf', () => {
   const poolOf = (freeGib: number, existingGib?: number): MemoryPool => ({
-    gpu: h100.memory!,
+    gpu: gpu.memory,
     freeBytes: () => freeGib * gib,
     reserve: (bytes) => (existingGib === undefined ? bytes : existingGib * gib),
   });
   const reserve = (peakGib: number, pool: MemoryPool, budget?: string) =>
-    memoryOptionsOf({ budget }, h100, ranks, pool).reservePool!(peakGib * gib) / gib;
+    memoryOptionsOf({ budget }, gpu, ranks, pool).reservePool!(peakGib * gib) / gib;
 
   it("defaults to 90 % of a GPU, and never exceeds the GPU's capacity", () => {
-    const budgets = [undefined, '1Gi', '1Ti'].map((budget) => memoryOptionsOf({ budget }, h100, ranks).budgetBytes);
-    assert.deepEqual(budgets, [Math.floor(71.1 * gib), gib, 72.25 * gib]);
+    const budgets = [undefined, '1Gi', '1Ti'].map((budget) => memoryOptionsOf({ budget }, gpu, ranks).budgetBytes);
+    assert.deepEqual(budgets, [72 * gib, gib, 72.25 * gib]);
   });
 
   it('has neither a default nor a pool on a CPU', () => {
@@ -31,14 +31,14 @@ describe('memoryOptionsOf', () => {
   });
 
   it('fits a small job beside another process, also if its budget does not', () => {
-    assert.deepEqual([reserve(8, poolOf(15.5)), reserve(8, poolOf(15.5), '16Gi')], [9, 10]);
+    assert.deepEqual([reserve(8, poolOf(16.5)), reserve(8, poolOf(16.5), '16Gi')], [9, 10]);
   });
 
   it('refuses a plan that the free memory cannot hold, with the sizes', () => {
-    assert.throws(() => reserve(60, poolOf(50.5)), {
+    assert.throws(() => reserve(60, poolOf(51.5)), {
       code: 'outOfMemory',
       message:
-        /^the plan needs 60\.0 GiB, but only 50\.5 GiB of the GPU's 79\.0 GiB are free, .* pool of 45\.0 GiB; end/,
+        /^the plan needs 60\.0 GiB, but only 51\.5 GiB of the GPU's 80\.0 GiB are free, .* pool of 45\.0 GiB; end/,
     });
   });
 

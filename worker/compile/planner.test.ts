@@ -118,25 +118,33 @@ describe('Planner', function () {
 
   describe('with a pool', () => {
     const fixed = { batchSize: 16_384, forwardSegments: layers, sharding: 'None' } as const;
-    const inPool = (poolBytes: number, more: Partial<BuildRequest> = {}) =>
+    const inPool = (poolBytes: number, more: Partial<BuildRequest> = {}, target = gpu) =>
       plan(
         { ...fixed, budgetBytes: 2 ** 34, reservePool: () => poolBytes, ...more },
-        { ...gpu, memory: { totalBytes: 2 ** 35 } },
+        { ...target, memory: { totalBytes: 2 ** 35 } },
       );
 
-    it('sizes it once, before compiling, and alike for the ranks that take the stored plan', async () => {
-      const events: (number | 'compile')[] = [];
+    it('sizes it for the estimate before compiling, also on the ranks that take the stored plan', async () => {
+      const estimatedBytes = peakBytes(await inPool(2 ** 33));
+      const underestimated: PlanTarget = { ...gpu, bytesOf: (graph) => (node) => gpu.bytesOf(graph)(node) + 2 ** 20 };
       const entries = new Map<string, Uint8Array>();
       const choices = {
         get: async (key: string) => entries.get(key),
         put: async (key: string, value: Uint8Array) => void entries.set(key, value),
       };
-      const reservePool = (bytes: number) => events.push(bytes) && 2 ** 33;
-      const options = { choices, reservePool, onCompile: () => void events.push('compile') };
-      const first = await inPool(0, options);
-      await inPool(0, options);
-      assert.deepEqual(events, [peakBytes(first), 'compile', peakBytes(first), 'compile']);
-      assert.partialDeepStrictEqual(first.memoryAccount, { poolBytes: 2 ** 33, collectiveBytes: weightBytes });
+      const eventsOfRank = async (poolBytes: number) => {
+        const events: (number | 'compile')[] = [];
+        const reservePool = (bytes: number) => events.push(bytes) && poolBytes;
+        const options = { choices, reservePool, onCompile: () => void events.push('compile') };
+        const { memoryAccount } = await inPool(poolBytes, options, underestimated);
+        assert.partialDeepStrictEqual(memoryAccount, { poolBytes, collectiveBytes: weightBytes });
+        return { events, compiledBytes: memoryAccount!.peakBytes };
+      };
+      const { events, compiledBytes } = await eventsOfRank(2 ** 33);
+      assert.deepEqual(events, [estimatedBytes, 'compile']);
+      assert.deepEqual((await eventsOfRank(2 ** 33)).events, events);
+      // A rank on a crowded GPU asks for what rank 0's plan needs, and does not choose another.
+      assert.deepEqual((await eventsOfRank(estimatedBytes)).events, [...events, compiledBytes]);
     });
 
     it('plans again, and says why, if the compiled plan exceeds it', async () => {

@@ -54,7 +54,7 @@ describe("the account of a GPU's memory", () => {
     assert.equal(
       describeAccount({ ...h100, ...pool, ...allowancesOf(h100, fourNodes) }),
       "of the GPU's 79.0 GiB, a pool of 68.0 GiB holds the plan's 63.0 GiB, with 9.00 GiB for collectives; " +
-        'outside it are 1.25 GiB for the CUDA context, 1.00 GiB for executables, 4.50 GiB for NCCL',
+        'outside it are 1.25 GiB for the CUDA context, 1.98 GiB for executables, 4.50 GiB for NCCL',
     );
   });
 });

@@ -41,12 +41,12 @@ const gib = 2 ** 30;
 
 /**
  * Each allowance is a share of the GPU, up to a limit: a smaller GPU has fewer multiprocessors and links, and runs
- * smaller models. A communicator took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). The GPU report
- * checks the other two.
+ * smaller models. A communicator took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B
+ * loads up to 1,900 executables, which are assumed to take 1 MiB each. The GPU report checks all but NCCL's.
  */
 const allowances = {
   context: { share: 0.05, maxBytes: 1.25 * gib },
-  executables: { share: 0.025, maxBytes: gib },
+  executables: { share: 0.025, maxBytes: 2 * gib },
   communicator: { share: 0.03, maxBytes: 1.5 * gib },
 };
 

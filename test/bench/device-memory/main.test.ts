@@ -11,7 +11,7 @@ describe('bench device-memory on the emulated GPU @native', function () {
 
   it("measures what a rank holds outside its pool, and fails if that exceeds the account's allowances", async () => {
     using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-account-'));
-    const gpu = await emulatedGpu(directory.path, { memoryMiB: 79 * 1024, contextMiB: 2400, executableMiB: 1 });
+    const gpu = await emulatedGpu(directory.path, { memoryMiB: 79 * 1024, contextMiB: 3400, executableMiB: 1 });
     const args = [path.join(import.meta.dirname, '../main.ts'), 'device-memory', '--size', 'tiny', '--json'];
     const env = { ...process.env, ...gpu };
     const { status, stdout, stderr } = spawnSync(process.execPath, args, { env, encoding: 'utf8' });
@@ -20,7 +20,7 @@ describe('bench device-memory on the emulated GPU @native', function () {
     const [{ outsideBytes, problems }] = JSON.parse(stdout).results as [Result];
     const compiledMiB = outsideBytes.compiled / 2 ** 20;
     const trainedMiB = outsideBytes.trained / 2 ** 20;
-    assert.ok(compiledMiB >= 2400 && trainedMiB > compiledMiB && trainedMiB < 2500, `${compiledMiB}, ${trainedMiB}`);
-    assert.match(problems.join(), /^the memory outside the pool is 2\.\d+ GiB, not 2\.25 GiB$/);
+    assert.ok(compiledMiB >= 3400 && trainedMiB > compiledMiB && trainedMiB < 3500, `${compiledMiB}, ${trainedMiB}`);
+    assert.match(problems[0]!, /^the memory outside the pool is 3\.\d+ GiB, not 3\.2\d GiB$/);
   });
 });

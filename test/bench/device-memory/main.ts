@@ -36,11 +36,15 @@ export interface Result {
   allocatorPeakBytes: number;
   /** What the rank holds outside its pool, by the driver's count. */
   outsideBytes: { compiled: number; trained: number };
+  /** Those of a training step. */
+  executables: number;
   stepSeconds: number;
   problems: string[];
 }
 
 const h100 = 'NVIDIA H100';
+/** Qwen3-30B-A3B with LoRA, a validation and completions. */
+const maxExecutables = 1900;
 /** The ballast's own context needs room too. */
 const minBallastBytes = 2 * 2 ** 30;
 
@@ -89,16 +93,20 @@ async function measure(engine: Engine, availableBytes: number, isTiny: boolean):
   const compiled = outsideBytes();
   const { allocatorPeakBytes, allocatorReservedBytes, windowSeconds } = await trainSingleRank(training, 2);
   const trained = outsideBytes();
+  const executables = training.graph.nodes.length;
+  const largestJobBytes = compiled + ((trained - compiled) * maxExecutables) / executables;
   const limits = [
     ["the allocator's peak", allocatorPeakBytes!, account.peakBytes],
     ['the pool', allocatorReservedBytes!, account.poolBytes],
     ['the memory outside the pool', trained, account.contextBytes + account.executablesBytes],
+    [`the same with ${maxExecutables} executables`, largestJobBytes, account.contextBytes + account.executablesBytes],
   ] as const;
   return {
     account,
     availableBytes,
     allocatorPeakBytes: allocatorPeakBytes!,
     outsideBytes: { compiled, trained },
+    executables,
     stepSeconds: windowSeconds,
     problems: limits
       .filter(([, bytes, plannedBytes]) => bytes > plannedBytes)
