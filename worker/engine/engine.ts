@@ -188,7 +188,7 @@ export interface Diagnostics {
 export interface AllReduceWatchdog {
   /** A flag in shared memory. Setting it to 1 from another thread aborts all waits within milliseconds. */
   cancelled: Int32Array;
-  /** Timeout per bucket, after which the all-reduce fails with `allReduceTimeout`. */
+  /** The all-reduce fails with `allReduceTimeout` if no pending collective completes for this long. */
   timeoutMs: number;
 }
 

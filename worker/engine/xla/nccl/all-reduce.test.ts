@@ -353,6 +353,24 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   });
 
   if (!isReal) {
+    it('does not time out while a queue that takes longer than the timeout makes progress', async () => {
+      const onSlowLink = (node: number) => ({
+        ...env,
+        ...emulatorVariables({ bytesPerSecond: 1 }),
+        NCCL_HOSTID: `node${node}`,
+      });
+      const slow = [0, 1].map((node) => new RankProcess<Commands>(main, node, onSlowLink(node)));
+      try {
+        const [uniqueId] = await Promise.all(slow.map((rank) => rank.call('uniqueId')));
+        await Promise.all(slow.map((rank) => rank.call('connect', uniqueId!, 2, 3000)));
+        await Promise.all(slow.map((rank) => rank.call('prepare', { plan: planOf(2), constants })));
+        // Each takes 0.1 s.
+        await Promise.all(slow.map((rank) => rank.call('queueUp', 50)));
+      } finally {
+        await Promise.all(slow.map((rank) => rank.kill()));
+      }
+    });
+
     it('explains an NCCL error during connection', async () => {
       const rank = new RankProcess<Commands>(main, 1, {
         ...env,

@@ -24,8 +24,7 @@ Communicator::Communicator(const nccl::Library& nccl, const Membership& membersh
       driver_(cuda::Load()),
       membership_(membership),
       events_(cuda::kEventDisableTiming),
-      main_{.marker = events_.Take()},
-      local_{.marker = events_.Take()},
+      progress_events_(cuda::kEventDisableTiming),
       thread_([this] { Run(); }) {
   Lock lock(mutex_);
   changed_.wait(lock, [this] { return is_connected_ || failure_.has_value(); });
@@ -176,7 +175,7 @@ void Communicator::Enqueue(const Queued& queued) {
   if (launch.ended != nullptr) Check(driver_.event_record(launch.ended.get(), stream), what);
   if (launch.host != nullptr) Check(driver_.to_host(launch.host, address, bytes, stream), what);
   Check(driver_.event_record(done, stream), what);
-  channel.has_unmarked_work = true;
+  channel.pending.push_back(progress_events_.Record(stream));
   {
     const Lock lock(mutex_);
     if (ready != nullptr) events_.Release(ready);
@@ -263,16 +262,19 @@ void Communicator::Watch() {
     const nccl::Result state = communicator == nullptr ? nccl::kSuccess : StateOf(communicator);
     if (state != nccl::kInProgress) Await(communicator, state);
   }
-  WatchStream(main_);
-  WatchStream(local_);
+  WatchProgress();
 }
 
-void Communicator::WatchStream(Channel& channel) {
-  if (channel.marked && events_.IsComplete(channel.marker)) channel.marked.reset();
-  if (channel.marked) return ThrowIfTimedOut(*channel.marked, "the all-reduce did not complete");
-  if (!std::exchange(channel.has_unmarked_work, false)) return;
-  Check(driver_.event_record(channel.marker, channel.stream.get()), "recording the watchdog event");
-  channel.marked = Clock::now();
+void Communicator::WatchProgress() {
+  for (Channel* const channel : {&main_, &local_}) {
+    while (!channel->pending.empty() && progress_events_.IsComplete(channel->pending.front())) {
+      progress_events_.Release(channel->pending.front());
+      channel->pending.pop_front();
+      progressed_ = Clock::now();
+    }
+  }
+  if (main_.pending.empty() && local_.pending.empty()) progressed_ = Clock::now();
+  ThrowIfTimedOut(progressed_, "the all-reduce did not complete");
 }
 
 void Communicator::ThrowIfCancelled() {

@@ -78,13 +78,10 @@ class Communicator {
     cuda::Event ready, done;
   };
 
-  // A stream, and the watchdog's event on it.
   struct Channel {
     GpuPriorityStream stream;
-    cuda::Event marker = nullptr;
-    // When the marker was recorded, if it is pending.
-    std::optional<Clock::time_point> marked;
-    bool has_unmarked_work = false;
+    // An event after each collective that is not known to have completed, oldest first.
+    std::deque<cuda::Event> pending;
   };
 
   void Run();
@@ -105,7 +102,8 @@ class Communicator {
   void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
-  void WatchStream(Channel& channel);
+  // The timeout applies to the time without a completed collective, since a queue on a slow link may take far longer.
+  void WatchProgress();
   void ThrowIfCancelled();
   void ThrowIfTimedOut(Clock::time_point since, const char* what) const;
 
@@ -125,6 +123,9 @@ class Communicator {
 
   // With two levels, collectives within a pod have their own stream, so that they overlap with those between pods.
   Channel main_, local_;
+  GpuEvents progress_events_;
+  // When a collective last completed, or none was pending.
+  Clock::time_point progressed_;
   nccl::Communicator communicator_ = nullptr;
   // Null unless there are two levels.
   nccl::Communicator within_pod_ = nullptr, between_pods_ = nullptr;

@@ -75,6 +75,16 @@ const commands = {
     }
     return [...allReduce.awaitOnHost(buckets.length)];
   },
+  /** Enqueues all-reduces without a pause, and waits for the last one. */
+  queueUp(launches: number) {
+    // Loading the kernel of this read later would hide the queue's progress.
+    access.read(gradients);
+    for (let launch = 0; launch < launches; launch++)
+      allReduce.start({ bucket: 0, first: 0, elements: 1024 }, gradients);
+    allReduce.join(0);
+    access.read(gradients);
+    allReduce.check();
+  },
   /** Loads a kernel during a collective that no other rank starts. */
   loadWhileStalled() {
     allReduce.start({ bucket: 0, first: 0, elements: 1 }, gradients);
