@@ -10,6 +10,7 @@ const termination = (...words: string[]) => {
 
 describe('ncclProblem', () => {
   const usage = 'invalid usage (run with NCCL_DEBUG=WARN for details)';
+  const cuda = 'unhandled cuda error (run with NCCL_DEBUG=INFO for details)';
   const system = 'unhandled system error (run with NCCL_DEBUG=INFO for details)';
 
   it('names the rank and the relevant setting for old and new NCCL messages', () => {
@@ -43,10 +44,15 @@ describe('ncclProblem', () => {
         'engineMissing',
         /same worker image/,
       ],
+      [[cuda, "Cuda failure 2 'out of memory'"], 'outOfMemory', /memory\.budget.*globalBatchSize/],
+      [[cuda, 'Failed to CUDA malloc 6291456 bytes'], 'outOfMemory', /memory\.budget/],
       [
-        ['unhandled cuda error (run with NCCL_DEBUG=INFO for details)', "Cuda failure 2 'out of memory'"],
-        'outOfMemory',
-        /memory\.budget.*globalBatchSize/,
+        [
+          cuda,
+          "Failed to bind NVLink SHARP (NVLS) Multicast memory of size 2097152 at MC group 7f offset 0 : CUDA error 2 'out of memory'.",
+        ],
+        'deviceFailed',
+        /NCCL_NVLS_ENABLE=0/,
       ],
     ];
     for (const [words, cause, setting] of expected) {

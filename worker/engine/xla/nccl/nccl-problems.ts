@@ -48,7 +48,14 @@ const problems: readonly Problem[] = [
     advice: "install the network's plugin in the image and add its directory to LD_LIBRARY_PATH, or unset NCCL_NET",
   },
   {
-    pattern: /out of memory|Failed to CUDA calloc/,
+    // The driver may call this "out of memory", if an NVSwitch has no multicast slots left (NVIDIA/nccl#2077).
+    pattern: /Failed to bind NVLink SHARP/,
+    code: 'kernelFailed',
+    summary: 'cannot use NVLink SHARP',
+    advice: "set NCCL_NVLS_ENABLE=0 in the worker's container, or have the node's Fabric Manager checked",
+  },
+  {
+    pattern: /out of memory|Failed to CUDA [cm]alloc/,
     code: 'outOfMemory',
     summary: "has too little GPU memory left for NCCL's buffers",
     advice: 'set a lower memory.budget, lower globalBatchSize, or set NCCL_BUFFSIZE to less than 4194304',
@@ -94,8 +101,10 @@ const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
 export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
   const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');
   const known = problems.find((problem) => problem.pattern.test(output));
-  if (known !== undefined)
-    return new EngineError(known.code, `rank ${rank} ${known.summary}; ${known.advice} (${detail})`);
+  if (known !== undefined) {
+    const message = `rank ${rank} ${known.summary}; ${known.advice} (${detail})`;
+    return new EngineError(known.code, message, { retryable: known.code !== 'engineMissing' });
+  }
   const network = networkErrors.find(({ pattern }) => pattern.test(output));
   if (network !== undefined)
     return new AllReduceError('networkFailed', `the network failed on rank ${rank}: ${detail}; ${network.advice}`);
