@@ -1,6 +1,13 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { allowancesOf, capacityOf, defaultBudgetOf, describeAccount, poolBytesOf } from './device-memory.ts';
+import {
+  allowancesOf,
+  capacityOf,
+  defaultBudgetOf,
+  describeAccount,
+  nominalBytesOf,
+  poolBytesOf,
+} from './device-memory.ts';
 
 const gib = 2 ** 30;
 const h100 = { totalBytes: 79 * gib };
@@ -12,6 +19,13 @@ describe("the account of a GPU's memory", () => {
     const ranks = [oneRank, { worldSize: 8, ranksPerPod: 8 }, { worldSize: 4, ranksPerPod: 1 }, fourNodes];
     const gibibytes = ranks.map((each) => allowancesOf(h100, each).communicatorsBytes / gib);
     assert.deepEqual(gibibytes, [0, 1.5, 1.5, 4.5]);
+  });
+
+  it('is the same for GPUs of one model, whatever their driver reports', () => {
+    assert.deepEqual(
+      [79.1, 79.18, 7.6].map((gibibytes) => nominalBytesOf(gibibytes * gib) / gib),
+      [79, 79, 7.5],
+    );
   });
 
   it('budgets 90 % of a GPU, unless the allowances or a limit leave less', () => {

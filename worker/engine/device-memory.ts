@@ -7,6 +7,7 @@ import { formatBytes } from '../format.ts';
 
 /** The memory of a rank's GPU. */
 export interface GpuMemory {
+  /** See {@link nominalBytesOf}. */
   totalBytes: number;
   /** HAYATE_GPU_MEMORY_LIMIT_MIB: the largest pool of a rank that shares its GPU. */
   limitBytes?: number | undefined;
@@ -38,6 +39,15 @@ export interface MemoryAccount extends Allowances {
 }
 
 const gib = 2 ** 30;
+
+/**
+ * Rounds down what a driver reports. That varies by some MiB among GPUs of one model, but all ranks, restarts and
+ * `hayate plan` must arrive at one budget.
+ */
+export function nominalBytesOf(reportedBytes: number): number {
+  const unitBytes = reportedBytes < 16 * gib ? gib / 4 : gib;
+  return Math.floor(reportedBytes / unitBytes) * unitBytes;
+}
 
 /**
  * Each allowance is a share of the GPU, up to a limit: a smaller GPU has fewer multiprocessors and links, and runs

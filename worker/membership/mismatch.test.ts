@@ -27,6 +27,13 @@ describe('findPeerMismatch', () => {
     });
   });
 
+  it('rejects GPUs with different plans, whose collectives would not match while they connect', () => {
+    const ranks = ['a', 'a', 'b'].map((digit) => ({ ...on('NVIDIA H200', 'NCCL 2.32.3'), planHash: digit.repeat(64) }));
+    const { blamedRank, message } = findPeerMismatch(ranks)!;
+    assert.equal(blamedRank, 2);
+    assert.match(message, /^the ranks have planned different steps \(aaaaaaaa: ranks 0, 1; bbbbbbbb: rank 2\); run/);
+  });
+
   it('omits the library mismatch if a rank has no GPU', () => {
     assert.deepEqual(findPeerMismatch([on('NVIDIA H200', 'NCCL 2.32.3'), on('cpu', '')]), {
       blamedRank: 1,

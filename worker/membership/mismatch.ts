@@ -7,7 +7,7 @@ export interface Mismatch {
   message: string;
 }
 
-/** Checks that all ranks have compatible devices and libraries. `all` is indexed by rank. */
+/** Checks that all ranks have compatible devices, libraries and plans. `all` is indexed by rank. */
 export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined {
   const devices = all.map(({ device }) => device);
   const libraries = all.map(({ library }) => library);
@@ -24,7 +24,11 @@ export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined
       'set memory.budget or memory.sharding, or free the memory of their GPUs',
     ),
   ].filter((problem) => problem !== undefined);
-  return problems[0] && { ...problems[0], message: problems.map(({ message }) => message).join('; ') };
+  if (problems[0] !== undefined) return { ...problems[0], message: problems.map(({ message }) => message).join('; ') };
+  // Each of those problems changes the plan too.
+  const plans = all.map(({ planHash = '' }) => planHash.slice(0, 8));
+  const planAdvice = 'run the same program and data in all pods, and set memory.budget if their GPUs differ in memory';
+  return difference('have planned different steps', plans, planAdvice);
 }
 
 /** @param values indexed by rank */

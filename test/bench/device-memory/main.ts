@@ -14,6 +14,7 @@ import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.t
 import { describeAccount, type MemoryAccount } from '../../../worker/engine/device-memory.ts';
 import type { Engine } from '../../../worker/engine/engine.ts';
 import { gpuModelOf } from '../../../worker/engine/gpu-models.ts';
+import { loadPlugin } from '../../../worker/engine/install/xla/load.ts';
 import { formatBytes } from '../../../worker/format.ts';
 import { allowMissingWeights } from '../../../worker/hugging-face/from-pretrained.ts';
 import { exampleJob } from '../../gpu/examples.ts';
@@ -66,7 +67,8 @@ export async function run(argv: string[]): Promise<void> {
 async function shrinkToH100({ compiler, allReduce }: Engine, stack: DisposableStack): Promise<number> {
   const pool = compiler!.pool!;
   const totalBytes = gpuModelOf(h100)!.memoryBytes;
-  if (pool.gpu.totalBytes < totalBytes + minBallastBytes) return pool.gpu.totalBytes;
+  const reportedBytes = loadPlugin('gpu', process.env).addon.gpuProperties().memoryMiB * 2 ** 20;
+  if (reportedBytes < totalBytes + minBallastBytes) return reportedBytes;
   const ballast = fork(new URL('./ballast.ts', import.meta.url), [String(totalBytes)]);
   stack.defer(() => ballast.kill());
   const exited = once(ballast, 'exit').then(() => Promise.reject(new Error('the ballast has exited')));

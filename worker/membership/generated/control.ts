@@ -181,7 +181,11 @@ export interface PeerInfo {
   /** The IP addresses of NCCL's socket interfaces. Empty if the all-reduce uses `host`. */
   readonly ncclHosts: readonly string[];
   /** The same for all ranks on a node. Unset on CPUs, where each worker counts as a node. */
-  readonly node?: string | undefined;
+  readonly node?:
+    | string
+    | undefined;
+  /** Hash of the step's plan. Set on GPUs, which run its collectives while they connect. */
+  readonly planHash?: string | undefined;
 }
 
 /** All members, indexed by rank. Sent after checking that they are compatible. */
@@ -1532,6 +1536,7 @@ function createBasePeerInfo(): PeerInfo {
     shards: undefined,
     ncclHosts: [],
     node: undefined,
+    planHash: undefined,
   };
 }
 
@@ -1566,6 +1571,9 @@ export const PeerInfo: MessageFns<PeerInfo> = {
     }
     if (message.node !== undefined) {
       writer.uint32(82).string(message.node);
+    }
+    if (message.planHash !== undefined) {
+      writer.uint32(90).string(message.planHash);
     }
     return writer;
   },
@@ -1661,6 +1669,14 @@ export const PeerInfo: MessageFns<PeerInfo> = {
             }
 
             message.node = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.planHash = reader.string();
             continue;
           }
         }

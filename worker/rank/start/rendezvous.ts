@@ -331,7 +331,7 @@ function openNccl(
 ): Backend {
   const { hosts: ncclHosts = [], node } = fabric?.() ?? {};
   return {
-    peerInfo: { ...device, port: 0, channels: 0, ncclHosts, node },
+    peerInfo: { ...device, port: 0, channels: 0, ncclHosts, node, planHash: built.planHash },
     device: 'gpu',
     connect: async ([rank0]) => {
       const settings = environment.nccl.length === 0 ? 'no NCCL_ variable is set' : environment.nccl.join(' ');

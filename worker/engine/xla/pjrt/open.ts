@@ -1,5 +1,5 @@
 import { availableParallelism, cpus } from 'node:os';
-import { capacityOf, type GpuMemory } from '../../device-memory.ts';
+import { capacityOf, nominalBytesOf } from '../../device-memory.ts';
 import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
@@ -53,15 +53,17 @@ function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   // Otherwise the plugin could load the NCCL beside it as a second copy.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
-  const memory = { totalBytes: memoryMiB * mib, limitBytes: limitMib && limitMib * mib };
-  const open = (poolBytes?: number) => usingGpu(() => openPool(plugin, memory, poolBytes));
+  const memory = { totalBytes: nominalBytesOf(memoryMiB * mib), limitBytes: limitMib && limitMib * mib };
+  const open = (fixedBytes?: number) => {
+    const poolMib = (fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 })) / mib;
+    // XLA takes the fraction as a float32, whose rounding must not make the pool too small.
+    return usingGpu(() => openPool(plugin, (poolMib + 1) / memoryMiB, fixedBytes !== undefined));
+  };
   return new AddonClient(plugin, { platform: 'cuda', deviceName, computeCapability, fingerprint, memory, open });
 }
 
-function openPool({ addon, file }: LoadedPlugin, memory: GpuMemory, fixedBytes: number | undefined): NativeClient {
-  const poolBytes = fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 });
-  // XLA takes the fraction as a float32, whose rounding must not make the pool too small.
-  const native = addon.open(file, (poolBytes + mib) / memory.totalBytes, fixedBytes !== undefined);
+function openPool({ addon, file }: LoadedPlugin, memoryFraction: number, isFixed: boolean): NativeClient {
+  const native = addon.open(file, memoryFraction, isFixed);
   try {
     warmUpGpu(native);
     native.resetPeak();
