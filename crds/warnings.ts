@@ -15,6 +15,7 @@ export const warningConditions = {
   RowsTruncated: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
+  ShortGracePeriod: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',
   CompletionsCut: 'WorkerWarning',

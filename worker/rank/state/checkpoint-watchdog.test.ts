@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { StorageError } from '../../storage/storage-error.ts';
-import { overdueAfterMs, watchWrite } from './checkpoint-watchdog.ts';
+import { gracePeriodProblem, overdueAfterMs, watchWrite } from './checkpoint-watchdog.ts';
 
 describe('the checkpoint watchdog', () => {
   const isOverdue = async (write: () => Promise<void>) => {
@@ -31,5 +31,29 @@ describe('the checkpoint watchdog', () => {
     const frozen = [{ name: 'base', shape: [8e9], shard: { index: 0, count: 8 } }];
     const built = { parameters: 0, layout: { tensors: [], frozen } };
     assert.deepEqual([overdueAfterMs(120, built, true), overdueAfterMs(120, built, false)], [1_630_000, 30_000]);
+  });
+});
+
+describe('gracePeriodProblem', () => {
+  /** Qwen3-30B-A3B in full at 25 Gbit/s, with the default interval of 100 steps. */
+  const job = {
+    graceSeconds: 120,
+    stepSeconds: 44,
+    gradientAccumulationSteps: 1,
+    writeSeconds: 0,
+    intervalSeconds: 4400,
+  };
+
+  it('says what a stop takes, and what it would lose', () => {
+    assert.match(gracePeriodProblem(job)!, /takes 2 min 12 s or more, .* is 2 min 0 s, .* may lose 1 h 13 min of/);
+  });
+
+  it('counts the checkpoint and the rest of an accumulation', () => {
+    const hasProblem = (changes: object) => gracePeriodProblem({ ...job, graceSeconds: 200, ...changes }) !== undefined;
+    assert.deepEqual([{}, { writeSeconds: 70 }, { gradientAccumulationSteps: 3 }].map(hasProblem), [false, true, true]);
+  });
+
+  it('accepts a job that saves often', () => {
+    assert.equal(gracePeriodProblem({ ...job, intervalSeconds: 900 }), undefined);
   });
 });

@@ -1,5 +1,6 @@
 import type { BuildSummary } from '../../compile/summary.ts';
 import { elementsOf } from '../../engine/tensor.ts';
+import { formatSeconds } from '../../format.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 
 /** A healthy storage is assumed to be at least this fast. */
@@ -32,4 +33,32 @@ export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdu
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** What decides whether a job can save a checkpoint when it is told to stop. */
+export interface StopTimes {
+  graceSeconds: number;
+  stepSeconds: number;
+  gradientAccumulationSteps: number;
+  /** Of the latest checkpoint, or 0. */
+  writeSeconds: number;
+  /** Between two checkpoints. */
+  intervalSeconds: number;
+}
+
+/** Ranks agree on a step that none has reached, which is at most this far ahead. */
+const stepsUntilStop = 3;
+/** A job that loses less than this at a stop gets no warning. */
+const maxLostSeconds = 1800;
+
+/** Says so if a preemption or a resize would end the job before its last checkpoint, and lose much training. */
+export function gracePeriodProblem(times: StopTimes): string | undefined {
+  const { graceSeconds, stepSeconds, gradientAccumulationSteps, writeSeconds, intervalSeconds } = times;
+  const stopSeconds = (stepsUntilStop + gradientAccumulationSteps - 1) * stepSeconds + writeSeconds;
+  if (stopSeconds <= graceSeconds || intervalSeconds <= maxLostSeconds) return undefined;
+  return (
+    `stopping with a checkpoint takes ${formatSeconds(stopSeconds)} or more, but the grace period is ` +
+    `${formatSeconds(graceSeconds)}, so a preemption or a resize may lose ${formatSeconds(intervalSeconds)} of training; ` +
+    'raise terminationGracePeriodSeconds in workers.template, or set checkpoint.everySeconds'
+  );
 }

@@ -156,6 +156,33 @@ describe('reports', () => {
     assert.equal(remainingSeconds(withStep(run, step(10, 10), 160_000), 160_000), undefined);
   });
 
+  it('warns once if its steps, or those and a checkpoint, outlast the grace period', async () => {
+    async function warningsAfter(gracePeriodSeconds: number, writeSeconds?: number): Promise<string[]> {
+      const warnings: string[] = [];
+      let nowMs = 0;
+      const { training, checkpoint } = config();
+      const job = { training: { ...training, steps: 1000 }, checkpoint: { ...checkpoint, everySteps: 100 } };
+      const log = { info() {}, warn: (message: string) => warnings.push(message) };
+      const context = {
+        config: { ...config(), ...job, gracePeriodSeconds },
+        engine: 'wasm',
+        settings: hostFloat32,
+        log,
+      };
+      const telemetry = new Telemetry({ ...context, clock: () => nowMs, now: () => new Date(0) } as unknown as Context);
+      for (let n = 1; n <= 6; n++) telemetry.stepped(step(n, n === 1 ? 500 : 44));
+      if (writeSeconds === undefined) return warnings;
+      await telemetry.watchCheckpoint(
+        6,
+        Promise.resolve().then(() => (nowMs += 1000 * writeSeconds)),
+      );
+      return warnings;
+    }
+    assert.match((await warningsAfter(120, 70)).join(), /^stopping with a checkpoint takes 2 min 12 s [^;]*;[^;]*$/);
+    assert.deepEqual(await warningsAfter(200), []);
+    assert.match((await warningsAfter(200, 70)).join(), /takes 3 min 22 s/);
+  });
+
   it("plots the loss of all ranks, and this rank's only until that is known", () => {
     const context = { config: config(), engine: 'wasm', settings: hostFloat32, clock: () => 0, now: () => new Date(0) };
     const telemetry = new Telemetry({ ...context, log: { info() {} } } as unknown as Context);

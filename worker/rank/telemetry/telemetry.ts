@@ -40,9 +40,9 @@ import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
-import { overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
+import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
 import { folderDescriber } from '../state/initial-weights.ts';
-import { jobStorage } from '../state/job-storage.ts';
+import { gracePeriodMs, jobStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
@@ -74,6 +74,9 @@ interface RestoredRun {
   /** Summary of how the initial weights match the model. */
   initialWeights?: MatchSummary | undefined;
 }
+
+/** After so many steps of an attempt, their time is known well enough to check the grace period. */
+const stepsUntilTimed = 5;
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
 export class Telemetry {
@@ -302,7 +305,28 @@ export class Telemetry {
     this.#metrics.step(step);
     const { built } = this.#run;
     if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
+    if (this.#run.trained.steps === stepsUntilTimed) this.#checkGracePeriod(0);
     this.#pending.push({ ...step, timeMs: this.#context.now().getTime() });
+  }
+
+  #checkGracePeriod(writeSeconds: number): void {
+    const { config, log } = this.#context;
+    const { rank, recent, built, totalSteps: steps, warnings = [] } = this.#run;
+    const hasWarned = warnings.some(({ reason }) => reason === 'ShortGracePeriod');
+    if (rank > 0 || hasWarned || recent.length < stepsUntilTimed) return;
+    // The first step also loads its kernels.
+    const seconds = stepSeconds({ ...this.#run, recent: recent.slice(1) })!;
+    const { everySteps, everySeconds = Infinity } = config.checkpoint;
+    const message = gracePeriodProblem({
+      graceSeconds: gracePeriodMs(config) / 1000,
+      stepSeconds: seconds,
+      gradientAccumulationSteps: built?.gradientAccumulationSteps ?? 1,
+      writeSeconds,
+      intervalSeconds: Math.min(everySeconds, Math.min(everySteps, steps) * seconds),
+    });
+    if (message === undefined) return;
+    log.warn(message);
+    this.recordWarning({ reason: 'ShortGracePeriod', message });
   }
 
   /** Gives the report, TensorBoard and the callbacks the same values. */
@@ -355,6 +379,9 @@ export class Telemetry {
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
     const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);
+    const startedMs = this.#context.clock();
+    const onWritten = () => this.#checkGracePeriod((this.#context.clock() - startedMs) / 1000);
+    write.then(onWritten, () => {});
     return watchWrite(
       write.finally(() => this.saving(undefined)),
       limitMs,
