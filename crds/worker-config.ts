@@ -219,6 +219,8 @@ const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
+  /** Set while the weights are hashed. It is no `kind`, since an operator of 0.4 would reject the report. */
+  isVerifying: z.boolean().optional(),
 });
 export type Transfer = z.output<typeof transfer>;
 
@@ -309,8 +311,8 @@ export function describeStartup(secondsByPhase: Readonly<Partial<Record<string, 
   return `first step after ${text(total)}: ${parts.join(', ')}`;
 }
 
-export function describeTransfer({ kind }: Transfer): string {
-  if (kind === undefined) return 'downloading the weights';
+export function describeTransfer({ kind, isVerifying }: Transfer): string {
+  if (kind === undefined) return `${isVerifying ? 'verifying' : 'downloading'} the weights`;
   if (kind === 'export') return 'exporting the model';
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }

@@ -226,9 +226,11 @@ describe('a job that resumes @e2e', function () {
     const adapter = readFileSync(lora.path('checkpoints/models/default/job/adapter_config.json'), 'utf8');
     assert.partialDeepStrictEqual(JSON.parse(adapter), { revision: 'a1'.repeat(20) });
 
+    const file = lora.path('base/model-00002-of-00002.safetensors');
+    writeFileSync(file, readFileSync(file).fill(0, readFileSync(file).length - 4));
     const moved = { ...parameters, revision: repository.sha };
     const { reason, message } = await lora.run({ ...options, ...resumeFrom, attempt: 2, steps: 6, parameters: moved });
     assert.equal(reason, 'BaseModelChanged');
-    assert.match(message, /from test\/tiny@(a1){20} to test\/tiny@(b2){20}; training\.parameters\.revision/);
+    assert.match(message, /in test\/tiny@(b2){20}, the file model-00002-of-00002\.safetensors has changed/);
   });
 });

@@ -14,7 +14,9 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  * A checkpoint is a safetensors file (https://huggingface.co/docs/safetensors): an 8-byte little-endian header length,
  * a space-padded JSON header, and the contiguous tensor data. Python can read it with
  * safetensors.torch.load_file('step-100.safetensors'). The metadata holds `sha256`, a digest of the length and header,
- * and `hayate`, JSON with the non-tensor state needed to resume.
+ * and `hayate`, JSON with the non-tensor state needed to resume. If frozen weights stay in the files of the base model,
+ * `referenced` lists them. It is a key of its own because 0.4 would discard a checkpoint with an unknown field as
+ * corrupt. It now refuses it as that of another model.
  *
  * The file has the replicated tensors, and is the index of the sharded ones. Those are in one more file for
  * each shard, which has the same format and holds each part as a vector.
@@ -63,6 +65,9 @@ const metadataSchema = z.strictObject({
   history: historySchema.optional().catch(undefined),
 });
 type Metadata = z.output<typeof metadataSchema>;
+type Header = { __metadata__: { hayate: string; referenced?: string } };
+
+const referencedSchema = z.array(z.strictObject({ name, shape })).max(100_000);
 
 const tensorSchema = z.strictObject({
   dtype: z.literal('F32'),
@@ -82,6 +87,8 @@ export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
   /** Tensors of the training state. */
   tensors: readonly TensorEntry[];
   frozen: readonly (TensorSpec & { sha256: string })[];
+  /** The frozen weights that are not stored, since they come from `identity.baseFiles`. */
+  referenced: readonly TensorSpec[];
   totalBytes: number;
 }
 
@@ -94,6 +101,7 @@ interface CheckpointExtras {
   history?: History | undefined;
   /** Required if the state has sharded tensors. */
   shards?: readonly ShardFile[] | undefined;
+  referenced?: Layout['referenced'] | undefined;
 }
 
 /** Identifies the content of a shard file, given the digests of its tensors. */
@@ -115,7 +123,7 @@ export function encodeCheckpoint(
   jobUid: string,
   state: TrainingState,
   digests: readonly string[],
-  { identity, model, history, shards }: CheckpointExtras = {},
+  { identity, model, history, shards, referenced = [] }: CheckpointExtras = {},
 ): Uint8Array[] {
   const { tensors, frozen = [] } = state;
   const info: Metadata = {
@@ -137,22 +145,25 @@ export function encodeCheckpoint(
     ...(model && { model: { ...model, weights: [...model.weights] } }),
     ...(history && { history: roundHistory(history) }),
   };
-  return [checkpointHeader(replicated(tensors), info), ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
+  const header = checkpointHeader(replicated(tensors), info, referenced);
+  return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
 }
 
 /** Replaces the digests of the frozen weights in a valid header. The data that follows it stays valid. */
-export function withFrozenDigests(header: Buffer, { tensors }: Layout, digests: ReadonlyMap<string, string>): Buffer {
-  const { __metadata__: metadata } = parse(header.toString('utf8', lengthBytes)) as {
-    __metadata__: { hayate: string };
-  };
+export function withFrozenDigests(header: Buffer, layout: Layout, digests: ReadonlyMap<string, string>): Buffer {
+  const { __metadata__: metadata } = parse(header.toString('utf8', lengthBytes)) as Header;
   const info = parse(metadata.hayate) as Metadata;
   const frozen = info.frozen.map((each) => ({ ...each, sha256: digests.get(each.name) ?? each.sha256 }));
-  const stored = tensors.filter(({ offset }) => offset !== undefined);
-  return checkpointHeader(stored, { ...info, frozen });
+  const stored = layout.tensors.filter(({ offset }) => offset !== undefined);
+  return checkpointHeader(stored, { ...info, frozen }, layout.referenced);
 }
 
-function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata): Buffer {
-  const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), hayate: JSON.stringify(info) });
+function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata, referenced: Layout['referenced']): Buffer {
+  const header = safetensorsHeader(tensors, {
+    sha256: '0'.repeat(64),
+    hayate: JSON.stringify(info),
+    ...(referenced.length > 0 && { referenced: JSON.stringify(referenced, ['name', 'shape']) }),
+  });
   header.write(headerDigest(header), lengthBytes + headerPrefix.length, 'latin1');
   return header;
 }
@@ -197,18 +208,18 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   const digest = header.toString('latin1', digestEnd - 64, digestEnd);
   if (headerDigest(header) !== digest) return invalid('checksum mismatch in its header');
   try {
-    const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as {
-      __metadata__: { hayate: string };
-    };
+    const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as Header;
     const info = metadataSchema.parse(parse(metadata.hayate));
-    return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
+    const referenced = referencedSchema.parse(parse(metadata.referenced ?? '[]'));
+    if (referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');
+    return { ok: true, value: { ...buildLayout(info, new Map(Object.entries(tensors)), headerEnd), referenced } };
   } catch {
     return invalid('its header does not describe a training state');
   }
 }
 
 /** Throws if the header is inconsistent. */
-function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, headerEnd: number): Layout {
+function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, headerEnd: number) {
   let end = 0;
   const locate = ({ name, sha256, shape: shardedShape }: Metadata['state'][number]): TensorEntry => {
     if (shardedShape !== undefined) {

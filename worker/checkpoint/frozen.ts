@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { StateTensor } from '../graph/saved-model.ts';
+import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 import { joinLocation } from '../storage/location.ts';
 import type { FileAccess, Storage } from '../storage/storage.ts';
 import { storageError } from '../storage/storage-error.ts';
@@ -10,6 +10,17 @@ import type { Peers } from './pieces.ts';
 import { type ShardWriters, writeShards } from './shard-files.ts';
 import { loadTensors, openTensors, readLayout, type StoredTensor } from './tensor-file.ts';
 
+export const namesOf = (tensors: readonly { name: string }[]) => tensors.map(({ name }) => name);
+
+/** Separates the frozen weights that a job stores from those that stay in the files of its base model. */
+export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referencedNames: readonly string[]) {
+  const names = new Set(referencedNames);
+  const { stored = [], referenced = [] } = Object.groupBy(frozen, ({ name }) =>
+    names.has(name) ? 'referenced' : 'stored',
+  );
+  return { stored, referenced };
+}
+
 /** The file is content-addressed, so a stale attempt cannot replace it with other weights. */
 function frozenName(frozen: Layout['frozen']): string {
   const text = JSON.stringify(frozen.map(({ name, shape, sha256 }) => [name, shape, sha256]));
@@ -17,7 +28,7 @@ function frozenName(frozen: Layout['frozen']): string {
 }
 
 /**
- * Writes the frozen weights that all checkpoints of a job refer to. All `writers` must call it.
+ * Writes the frozen weights that all checkpoints of a job share. All `writers` must call it.
  * @returns the digests by which checkpoints refer to them
  * @throws StorageError
  */
@@ -62,17 +73,18 @@ export async function openFrozen(
 }
 
 /**
- * Reads the frozen weights of a checkpoint into `targets`, as {@link loadTensors} does.
+ * Reads the frozen weights that a checkpoint has stored into those of `frozen`, as {@link loadTensors} does.
  * @returns the reason if they are missing or corrupt
  * @throws StorageError if the storage is unavailable
  */
 export async function loadFrozen(
   checkpoint: string,
   layout: Layout,
-  targets: readonly StateTensor[],
+  frozen: readonly StateTensor[],
   storage: FileAccess,
   peers: Peers | undefined,
 ): Promise<string | undefined> {
+  const targets = splitFrozen(frozen, namesOf(layout.referenced)).stored;
   if (targets.length === 0) return undefined;
   const stored = await openFrozen(checkpoint, layout, storage);
   return stored.ok ? await loadTensors(stored.value, targets, peers) : stored.reason;

@@ -99,12 +99,18 @@ const allRules = Object.entries(rules) as [Aspect, Rule][];
 
 const text = z.string().max(4096);
 
+const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha256: text });
+/** A file of the base model's weights. */
+export type BaseFile = z.output<typeof baseFile>;
+
 /** It is shown in messages, so it holds only digests of what may be secret. */
 export const identitySchema = z.object({
   /** By {@link Aspect}. An empty or missing value is unknown, and matches any other. */
   aspects: z.record(text, text),
   /** Of the rules by which Hayate turns the rows of text datasets into tokens. Missing without any, and in 0.2. */
   encodingVersion: z.int().optional(),
+  /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
+  baseFiles: z.array(baseFile).max(10_000).optional(),
   /** The name of a built-in program, or empty. */
   builtin: text,
   /** The source files of a module. */
@@ -236,6 +242,8 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const isKnown = (aspect: Aspect) => Boolean(before.aspects[aspect] && now.aspects[aspect]);
   const differs = (aspect: Aspect) => isKnown(aspect) && before.aspects[aspect] !== now.aspects[aspect];
   const ignored = new Set<Aspect>();
+  // Its files are compared instead, once they are at hand.
+  if (before.baseFiles !== undefined) ignored.add('adapterBase').add('baseModel');
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
@@ -258,6 +266,18 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   return allRules
     .filter(([aspect]) => differs(aspect) && !ignored.has(aspect))
     .map(([aspect, rule]) => ({ ...rule, aspect, text: textOf(aspect, rule) }));
+}
+
+/** Names the first file of the base model that differs. Undefined if none does. */
+export function baseFileChange(before: readonly BaseFile[], now: readonly BaseFile[]): string | undefined {
+  const digests = new Map(now.map(({ name, sha256 }) => [name, sha256]));
+  for (const { name, sha256 } of before) {
+    if (!digests.has(name)) return `${name} is missing`;
+    if (digests.get(name) !== sha256) return `${name} has changed, and no longer has the SHA-256 ${sha256}`;
+    digests.delete(name);
+  }
+  const [added] = digests.keys();
+  return added && `${added} is new`;
 }
 
 /** Only an iterator has a first batch. Those of the built-in programs do not depend on the ranks. */

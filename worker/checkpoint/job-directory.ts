@@ -8,7 +8,7 @@ import { removeOrphans } from './shard-files.ts';
 /*
  * Layout of <checkpoint.directory>/<job UID>/:
  *   job.json                       identifies the job, for users and for resumeFrom
- *   frozen-<digest>.safetensors    frozen weights, which all checkpoints share
+ *   frozen-<digest>.safetensors    frozen weights that the base model's files lack, for all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result

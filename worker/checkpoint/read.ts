@@ -4,7 +4,7 @@ import { StorageError } from '../storage/storage-error.ts';
 import { digestShards, digestTensors } from './digest.ts';
 import { modifiedMs, type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';
-import { loadFrozen } from './frozen.ts';
+import { loadFrozen, namesOf, splitFrozen } from './frozen.ts';
 import { type CheckpointFile, listCheckpoints } from './job-directory.ts';
 import type { Peers } from './pieces.ts';
 import { entryDigests } from './shard-files.ts';
@@ -16,7 +16,7 @@ import { loadTensors, openTensors, readLayout } from './tensor-file.ts';
 /** What rank 0 asks of the other ranks while it restores a sharded state. See {@link runShardTask}. */
 export type ShardTask =
   | { kind: 'load'; file: string; part: 'frozen' | 'tensors' }
-  | { kind: 'digest'; part: 'frozen' | 'weights' };
+  | { kind: 'digest'; part: 'frozen' | 'weights'; referenced?: readonly string[] };
 
 /** Conditions that a checkpoint must meet to be used. */
 export interface CheckpointRequirements {
@@ -38,7 +38,7 @@ export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
-  newest?: CheckpointFile & Pick<Layout, 'frozen' | 'identity' | 'history'> & { mismatch?: string };
+  newest?: CheckpointFile & Pick<Layout, 'frozen' | 'referenced' | 'identity' | 'history'> & { mismatch?: string };
   /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
   frozenProblem?: string;
   /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */
@@ -95,8 +95,8 @@ async function searchOnce(
   // Trust the step in the header, since the file may have been renamed.
   usable.sort((a, b) => b.layout.step - a.layout.step);
   for (const { file, layout } of usable) {
-    const { step, identity, history, frozen } = layout;
-    const newest = { ...file, step, identity, history, frozen };
+    const { step, identity, history, frozen, referenced } = layout;
+    const newest = { ...file, step, identity, history, frozen, referenced };
     const mismatch = mismatchOf(layout, requirements.initial);
     if (mismatch !== undefined) return { state: undefined, newest: { ...newest, mismatch }, skipped, hasVanishedFiles };
     const read = await withFile(file.path, storage, (opened) =>
@@ -109,7 +109,10 @@ async function searchOnce(
   return { state: undefined, skipped, hasVanishedFiles };
 }
 
-/** Validates a checkpoint and reads it into `requirements.initial`. Throws StorageError. */
+/**
+ * Validates a checkpoint and reads it into `requirements.initial`, except for its referenced weights. Throws
+ * StorageError.
+ */
 export async function loadState(
   file: ReadableFile & { path: string },
   requirements: CheckpointRequirements,
@@ -156,7 +159,7 @@ export async function runShardTask(
   const { tensors, frozen = [] } = state;
   const trained = task.part === 'weights' ? withoutSlots(tensors) : tensors;
   const targets = sharded(task.part === 'frozen' ? frozen : trained);
-  if (task.kind === 'digest') return await digestShards(targets);
+  if (task.kind === 'digest') return await digestShards(splitFrozen(targets, task.referenced ?? []).stored);
   if (targets.length === 0) return '';
   const problem = await withFile(task.file, files, async (file) => {
     const layout = await readLayout(file);
@@ -172,15 +175,18 @@ export async function runShardTask(
  * cannot be compared if they are sharded differently.
  */
 async function reinitializeFrozen(
-  { frozen }: Layout,
-  { initial: { frozen: tensors = [] }, initialize, onPeers }: CheckpointRequirements,
+  layout: Layout,
+  { initial: { frozen = [] }, initialize, onPeers }: CheckpointRequirements,
 ): Promise<boolean> {
   if (initialize === undefined) return false;
   await initialize();
-  const shards = [await digestShards(tensors), ...((await onPeers?.({ kind: 'digest', part: 'frozen' })) ?? [])];
+  const referenced = namesOf(layout.referenced);
+  const tensors = splitFrozen(frozen, referenced).stored;
+  const theirs = (await onPeers?.({ kind: 'digest', part: 'frozen', referenced })) ?? [];
+  const shards = [await digestShards(tensors), ...theirs];
   const count = sharded(tensors)[0]?.shard?.count;
   const digests = entryDigests(tensors, await digestTensors(replicated(tensors)), shards.slice(0, count));
-  return frozen.every(({ sha256 }, index) => sha256 === digests[index]);
+  return layout.frozen.every(({ sha256 }, index) => sha256 === digests[index]);
 }
 
 /** Returns why a checkpoint does not belong to this job, or undefined if it does. */
@@ -190,11 +196,13 @@ function jobMismatch({ jobUid, step, samples }: Layout, requirements: Checkpoint
   return step > steps ? `it is from step ${step}, beyond the job's ${steps} steps` : undefined;
 }
 
-function mismatchOf(
-  { tensors, frozen }: Pick<Layout, 'tensors' | 'frozen'>,
-  initial: TrainingState,
-): string | undefined {
-  return modelProblem(tensors, initial.tensors) ?? modelProblem(frozen, initial.frozen ?? []);
+function mismatchOf({ tensors, frozen, referenced }: Layout, initial: TrainingState): string | undefined {
+  const expected = splitFrozen(initial.frozen ?? [], namesOf(referenced));
+  return (
+    modelProblem(tensors, initial.tensors) ??
+    modelProblem(frozen, expected.stored) ??
+    modelProblem(referenced, expected.referenced)
+  );
 }
 
 function modelProblem(actual: readonly TensorSpec[], expected: readonly TensorSpec[]): string | undefined {

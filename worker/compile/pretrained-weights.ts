@@ -3,12 +3,14 @@ import { listCheckpoints } from '../checkpoint/job-directory.ts';
 import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
+import type { DownloadProgress } from '../hub/repository.ts';
+import { baseOpener } from '../hugging-face/base-model.ts';
 import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from '../hugging-face/load-weights.ts';
 import { isOfExperts } from '../hugging-face/state-dict.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
 import { dequantized, matchQuantized } from '../model-files/quantized-weights.ts';
-import { readModel } from '../model-files/read-model.ts';
+import { type OpenBase, readModel } from '../model-files/read-model.ts';
 import { readWeights } from '../model-files/read-weights.ts';
 import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
@@ -42,6 +44,7 @@ export async function matchPretrainedWeights(
   { source, context }: { source: string; context: WeightSourceContext },
   layout: StateLayout,
   { weights, pretrained }: SavedModel,
+  onDownload?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
   const quantized = quantizedShapes(pretrained);
   if (pretrained?.source?.name === source) {
@@ -53,10 +56,11 @@ export async function matchPretrainedWeights(
     return { ...found, unused, origin: describeOrigin(pretrained.source) };
   }
   const job = jobIn(source);
-  const { model, checkpoint } = job === undefined ? {} : await modelOfJob(job, context);
+  const openBase = baseOpener({ onProgress: onDownload });
+  const { model, checkpoint } = job === undefined ? {} : await modelOfJob(job, context, openBase);
   const file = model
     ? [...dequantized(model, quantized.keys()).tensors.values()]
-    : await readWeights(source, context.program);
+    : await readWeights(source, context.program, openBase);
   // Those of an earlier job's checkpoint may be quantized already.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return {
@@ -74,13 +78,14 @@ function describeOrigin({ adapter, ...base }: PretrainedSource): string {
 async function modelOfJob(
   name: string,
   { checkpoints: directory, job: current }: WeightSourceContext,
+  openBase: OpenBase,
 ): Promise<Pick<WeightMatch, 'checkpoint'> & { model: TrainedModel }> {
   const job = await earlierJob(directory, { ...current, name }, defaultStorage);
   const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
   const problems: string[] = [];
   for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
     try {
-      const { model, step } = await readModel(path, defaultStorage);
+      const { model, step } = await readModel(path, defaultStorage, openBase);
       return { model, checkpoint: { step, passedOver: problems[0] } };
     } catch (error) {
       if (error instanceof StorageError && error.code !== 'unusable') throw error;

@@ -40,7 +40,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
     const cause = error.code === 'dataThrew' ? 'dataFailed' : 'program';
-    return failure(cause, error.code, withLocation(error.message, error, module));
+    const isOfWeights = error.cause instanceof ProgramError && error.cause.code === 'badWeights';
+    return failure(cause, isOfWeights ? 'badWeights' : error.code, withLocation(error.message, error, module));
   }
   if (error instanceof NonFiniteError) return { ...failure('nonFinite', error.code, error.message), step: error.step };
   if (error instanceof AllReduceError) {

@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { namesOf } from '../checkpoint/frozen.ts';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
@@ -139,6 +140,9 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const { dtype } = options;
   const baseDtype = baseDtypeOf(pretrained);
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
+  // Fails before any file is replaced. The reference of DPO is not exported, so it needs no base model.
+  const referenced = new Set(namesOf(model.base?.tensors ?? []));
+  if (weights.some(({ name }) => referenced.has(name))) await model.base!.open();
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
   /** Some models keep a few weights in float32, such as Qwen3.5's `A_log`. Unless trained, they keep their bits. */
   const unchanged = async (stored: ModelTensor): Promise<Pick<ExportedTensor, 'dtype'>> =>
@@ -151,14 +155,14 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
     const ofExperts = adapters.get(mapping.name);
-    const rounding = isTrained || isOfEarlierJob || ofExperts ? { isTrained: true } : await unchanged(stored);
+    const rounding = isTrained || isOfEarlierJob || ofExperts ? { isTrained: true } : await unchanged(inPyTorchOrder(stored) ?? stored);
     for (const entry of toStateDict(mapping, ofExperts ? merged(stored, mapping, ofExperts, model) : stored)) {
       const adapter = adapters.get(entry.name);
       if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
       else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
     }
   }
-  for (const entry of await otherWeights(pretrained, options))
+  for (const entry of await otherWeights(model, options))
     stateDict.push({ ...entry, ...(await unchanged(entry)) });
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
@@ -197,13 +201,15 @@ function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMappi
 /**
  * The weights that training does not use, such as those for images. They stay in the source, and are in no checkpoint.
  */
-async function otherWeights(pretrained: PretrainedInfo, { onDownload }: HuggingFaceOptions) {
+async function otherWeights({ layers, base }: TrainedModel, { onDownload }: HuggingFaceOptions) {
+  const pretrained = layers.pretrained!;
   const { source, config } = pretrained;
   if (source === undefined || !mayPassOnWeights(pretrained)) return [];
   // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
   const origin = isInJobStorage(source) ? (lineageOf(config).base ?? source) : source;
   try {
-    const stateDict = await openStateDict(source, onDownload).catch(() => openStateDict(origin, onDownload));
+    const opening = base?.open() ?? openStateDict(source, onDownload);
+    const stateDict = await opening.catch(() => openStateDict(origin, onDownload));
     return stateDict.filter(({ name }) => isPassedOn(pretrained, name));
   } catch (cause) {
     const problem = `the export copies the unused weights of ${origin.name}, but ${(cause as Error).message}`;
@@ -214,10 +220,11 @@ async function otherWeights(pretrained: PretrainedInfo, { onDownload }: HuggingF
 /** Why a model has no Hugging Face format, or undefined if it has one. */
 export function exportProblem({ pretrained, weights }: SavedModel): string | undefined {
   if (pretrained === undefined) return 'it was not built with fromPretrained or fromConfig';
-  const namesOf = (list: readonly { name: string }[]) => new Set(list.map(({ name }) => name));
-  const changed = [...namesOf(weights).symmetricDifference(namesOf(pretrained.weights))];
+  const changed = [...new Set(namesOf(weights)).symmetricDifference(new Set(namesOf(pretrained.weights)))];
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
+
+const inPyTorchOrder = (tensor: ModelTensor) => ('data' in tensor ? undefined : tensor.inPyTorchOrder);
 
 /** Holds at most one weight in memory at a time, and streams experts. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
@@ -232,6 +239,8 @@ function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[]
     if (isOfExperts(mapping)) return { ...partOf(tensor, at * elementsOf(entry.shape), entry.shape), ...entry };
     const firstOutput = end;
     end += entry.shape[0] as number;
+    const stored = inPyTorchOrder(tensor);
+    if (stored) return { ...partOf(stored, firstOutput * elementsOf(entry.shape.slice(1)), entry.shape), ...entry };
     async function* chunks() {
       const values = await loadTensor(tensor);
       const [outputs = 1, ...rest] = entry.shape;

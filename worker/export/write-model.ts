@@ -41,6 +41,8 @@ export async function filesOf(
   options: HuggingFaceOptions = {},
 ): Promise<ModelFile[]> {
   const model = dequantized(trained);
+  // Fails before any file is replaced.
+  if (format === 'tfjs' || format === 'safetensors') await model.base?.open();
   switch (format) {
     case 'tfjs':
       if ((options.dtype ?? 'float32') !== 'float32')

@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { nameOf, readAtMost } from '../io/http.ts';
@@ -13,6 +14,8 @@ import { isCommit } from './revisions.ts';
 
 const apiTimeoutMs = 15_000;
 const rateLimitRetries = 4;
+/** The waits of a worker between its requests. A restart would cost it more. */
+const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
 /** Enough for the Hub's recommended limit of 100,000 files. */
 const maxResponseBytes = 32 << 20;
 /** Ids become file names in the cache. */
@@ -46,6 +49,7 @@ export class HubClient {
   readonly #endpoint: string;
   readonly #headers: { authorization?: string };
   readonly #isOffline: boolean;
+  readonly #isWorker: boolean;
 
   /** @throws ProgramError if `HF_ENDPOINT` or the token is invalid */
   constructor(kind: keyof typeof kinds, name: string, env: Env) {
@@ -60,6 +64,7 @@ export class HubClient {
     this.#endpoint = nameOf(url).replace(/\/$/, '');
     this.#headers = token === '' ? {} : { authorization: `Bearer ${token}` };
     this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
+    this.#isWorker = configVariable in env;
   }
 
   /** A file of the repository. Reading it resumes after network errors. */
@@ -83,12 +88,25 @@ export class HubClient {
 
   /**
    * Resolves a revision of a model, and lists the files in its root. It gives up quickly, so that the cache can answer.
-   * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together
+   * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together, and in a
+   * worker for that of a short outage
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
-    const commit = isCommit(revision) ? revision : (await this.#get('revision', revision, modelInfo, retries)).sha;
-    const entries = (await this.#get('tree', commit, tree, retries)).filter(({ path }) => !path.includes('/'));
+    const waitsMs = waits && this.#isWorker && !this.#isOffline ? [...outageWaitsMs] : [];
+    const get = async <T>(route: string, at: string, schema: z.ZodType<T>): Promise<T> => {
+      try {
+        return await this.#get(route, at, schema, retries);
+      } catch (error) {
+        const waitMs = waitsMs.shift();
+        if (!(error instanceof DataUnavailableError) || waitMs === undefined) throw error;
+        console.error(`retrying in ${waitMs / 1000} s: ${error.message}`);
+        await sleep(waitMs);
+        return await get(route, at, schema);
+      }
+    };
+    const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).sha;
+    const entries = (await get('tree', commit, tree)).filter(({ path }) => !path.includes('/'));
     return {
       commit,
       files: entries.map(({ path, size, oid, lfs }) => ({ name: path, bytes: size, oid: lfs?.oid ?? oid })),

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, utimesSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import { override } from '../engine/override.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { fixture } from '../hugging-face/testing/fine-tune.ts';
@@ -68,6 +69,16 @@ describe('a model on the Hugging Face Hub', function () {
     await download();
     server.limits.push(300);
     await download();
+  });
+
+  it('is asked for again by a worker after a short outage', async () => {
+    const warnings: string[] = [];
+    using _console = override(console, { error: (message: string) => void warnings.push(message) });
+    server.failures = 1;
+    await assert.rejects(open(), /HTTP 503/);
+    server.failures = 1;
+    await download({ [configVariable]: '{}' });
+    assert.match(warnings.join(), /^retrying in 1 s: .*HTTP 503/);
   });
 
   it('needs a token if it is gated', async () => {

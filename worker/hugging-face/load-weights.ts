@@ -172,6 +172,7 @@ export async function matchStateDict(
   // Starts with the weights that the program added.
   const missing = withoutSlots(allTensors(layout)).flatMap(({ name }) => (mapped.has(name) ? [] : [name]));
   const problems: string[] = [];
+  const adapted = new Set(mappings.filter(({ role, isMerged }) => role === 'adapter' || isMerged).map(({ name }) => name));
   const vocabSize = textConfig(config)['vocab_size'];
   /** The initial values of an entry of the state dict, after the changes of added tokens and of the adapter. */
   const initialValues = (mapping: WeightMapping, key: string, rows: number | undefined) => {
@@ -180,9 +181,10 @@ export async function matchStateDict(
     const grows = growsEmbeddings && stored !== undefined && rows === vocabSize && stored.shape[0]! < rows!;
     const base = grows ? withMeanRows(stored, rows!) : stored;
     if (adapter === undefined || isOfExperts(mapping)) return base;
-    if (!mapping.wasQuantized || base === undefined) return adapter.apply(mapping, key, base);
     const fused = mapping.keys.flatMap((each) => find(each) ?? []);
-    return adapter.apply(mapping, key, roundedEntry(mapping, base, fused));
+    const values = adapter.apply(mapping, key, base && mapping.wasQuantized ? roundedEntry(mapping, base, fused) : base);
+    if (values !== base) adapted.add(mapping.name);
+    return values;
   };
   const adapterValues = (mapping: WeightMapping) => {
     if (mapping.tokenIds === undefined) return adapter?.matrix(mapping);
@@ -232,6 +234,7 @@ export async function matchStateDict(
   return {
     sources,
     matched: [...sources.keys()],
+    ofBaseModel: [...sources.keys()].filter((name) => !adapted.has(name)),
     missing,
     missingFrozen: [],
     unused: unusedNames,

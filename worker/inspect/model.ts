@@ -4,10 +4,12 @@ import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
 import { pageName } from '../export/page/page.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../export/write-model.ts';
+import { type BaseOptions, baseOpener } from '../hugging-face/base-model.ts';
 import { type CheckpointModel, readModel, UnusableCheckpointError } from '../model-files/read-model.ts';
 import { exportsAdapter } from '../program/pretrained.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
+import type { FileAccess } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
@@ -21,8 +23,8 @@ export function stepOf(file: string): number | 'best' | undefined {
  * Opens the model of a checkpoint. The file must exist until the model is exported.
  * @throws StorageError if the checkpoint is unreadable or corrupt
  */
-export async function loadModel(file: string): Promise<CheckpointModel> {
-  return await readModel(file, defaultStorage);
+export async function loadModel(file: string, base?: BaseOptions): Promise<CheckpointModel> {
+  return await readModel(file, defaultStorage, baseOpener(base));
 }
 
 /** Whether an error of {@link loadModel} or {@link exportModel} says that the checkpoint is damaged. */
@@ -42,12 +44,12 @@ interface RemoteFiles {
 }
 
 /** Like {@link loadModel}. A small file is fetched once, and of a large one only the ranges that are used. */
-export async function loadRemoteModel(file: string, remote: RemoteFiles): Promise<CheckpointModel> {
+export async function loadRemoteModel(file: string, remote: RemoteFiles, base?: BaseOptions): Promise<CheckpointModel> {
   const small = new Map<string, Uint8Array>();
   const fail = (cause: Error): never => {
     throw new StorageError('failed', cause.message, cause);
   };
-  return await readModel(file, {
+  const files: FileAccess = {
     async stat(path) {
       const bytes = small.get(path)?.length ?? (await remote.sizeOf(path).catch(fail));
       if (bytes === undefined) return undefined;
@@ -61,7 +63,8 @@ export async function loadRemoteModel(file: string, remote: RemoteFiles): Promis
       return data.length;
     },
     write: () => Promise.reject(new Error(`${file} is read-only`)),
-  });
+  };
+  return await readModel(file, files, baseOpener(base));
 }
 
 /**

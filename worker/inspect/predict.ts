@@ -45,7 +45,8 @@ import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { programDirectory } from '../program/directory.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import { quantizedShapes } from '../program/pretrained.ts';
+import { isWorthReferring } from '../hugging-face/base-model.ts';
+import { exportsAdapter, quantizedShapes } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import { singleRankReducer } from '../step/gradient-reducer.ts';
 import { runTraining } from '../step/run.ts';
@@ -330,6 +331,15 @@ async function workersEngine({ workers, training }: TrainingJobSpec, env: Env): 
 
 export type Planned = Awaited<ReturnType<typeof planTraining>>;
 
+function describeBaseModel({ model: { pretrained }, initializers }: Planned): Prediction['baseModel'] {
+  if (pretrained?.source === undefined) return undefined;
+  return {
+    downloadBytes: pretrained.source.commit === undefined ? 0 : pretrained.weightsBytes,
+    isReferenced: isWorthReferring(pretrained, initializers),
+    exportsAdapter: exportsAdapter(pretrained),
+  };
+}
+
 /** Describes the memory of a planned step. */
 export function predictMemory(planned: Planned) {
   const { graph, plan, optimizerCosts, machine, counts } = planned;
@@ -342,6 +352,7 @@ export function predictMemory(planned: Planned) {
       (sum, { name, shape }) => sum + elementsOf(quantized.get(name) ?? shape),
       0,
     ),
+    baseModel: describeBaseModel(planned),
     layers: graph.layerCount,
     peakBytes: peakBytes(planned),
     baseBytes: plan.baseBytes,

@@ -41,6 +41,8 @@ export interface Prediction {
   /** Those that training changes. */
   parameters: number;
   frozenParameters: number;
+  /** Set for a Hugging Face model. The download is unknown if the Hub was not reached. */
+  baseModel?: { downloadBytes: number | undefined; isReferenced: boolean; exportsAdapter: boolean } | undefined;
   layers: number;
   peakBytes: number;
   /** The part of the peak that is always in use: weights, optimizer state, constants and gradient buffers. */

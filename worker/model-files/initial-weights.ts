@@ -28,6 +28,8 @@ export interface WeightMatch {
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
+  /** The subset of `matched` that the files of a Hugging Face model determine without any adapter. */
+  ofBaseModel?: readonly string[];
   /** Names the source in messages, if it has a better name than its location. */
   origin?: string;
   /** Set if an architecture names the layers, and not the user. */
@@ -80,7 +82,7 @@ export function matchWeights(
 }
 
 /** What the user is told about a match. */
-export interface MatchSummary {
+export interface MatchSummary extends Pick<WeightMatch, 'ofBaseModel'> {
   messages: readonly string[];
   isPoor: boolean;
 }

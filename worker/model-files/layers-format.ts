@@ -4,7 +4,7 @@ import type { History } from '../checkpoint/history.ts';
 import { byteChunks, totalBytes } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type Content } from '../storage/storage.ts';
-import { type ModelTensor, valuesOf } from './source-tensor.ts';
+import { type ModelTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
 
 /** A model to export: its topology and all weight values. */
 export interface TrainedModel {
@@ -14,6 +14,16 @@ export interface TrainedModel {
   /** The names of the weights that training has not changed. */
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
+  /** Set if some of those are read from the files of the base model. */
+  base?: BaseWeights | undefined;
+}
+
+/** The frozen weights that a checkpoint refers to instead of storing them. */
+export interface BaseWeights {
+  /** The first that is read calls `open`. */
+  tensors: readonly StreamedTensor[];
+  /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */
+  open: () => Promise<StreamedTensor[]>;
 }
 
 export interface ModelFile {

@@ -5,7 +5,7 @@ import { elementsOf } from '../engine/tensor.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
 import type { WeightMatch } from './initial-weights.ts';
 import type { TrainedModel } from './layers-format.ts';
-import { type ModelTensor, readTensor } from './source-tensor.ts';
+import { type ModelTensor, readTensor, type SourceTensor } from './source-tensor.ts';
 
 /*
  * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted while
@@ -37,10 +37,12 @@ export function dequantized(model: TrainedModel, kept: Iterable<string> = []): T
   for (const name of kept) shapes.delete(name);
   const tensors = [...model.tensors].map(([name, tensor]) => {
     const shape = shapes.get(name);
-    return [name, shape ? asFloats(tensor, shape) : tensor] as const;
+    return [name, shape ? { ...originOf(tensor), ...asFloats(tensor, shape) } : tensor] as const;
   });
   return { ...model, tensors: new Map(tensors) };
 }
+
+const originOf = ({ isOfBaseModel }: SourceTensor) => isOfBaseModel && { isOfBaseModel };
 
 function asFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
   if (isStack(shape)) return stackAsFloats(source, shape);

@@ -1,5 +1,6 @@
 import { withFile } from '../checkpoint/file.ts';
-import { openFrozen } from '../checkpoint/frozen.ts';
+import type { Layout } from '../checkpoint/format.ts';
+import { namesOf, openFrozen } from '../checkpoint/frozen.ts';
 import { rangeOf } from '../checkpoint/shards.ts';
 import { smallStateBytes, totalBytes } from '../checkpoint/state-buffer.ts';
 import {
@@ -13,7 +14,7 @@ import {
 import { elementsOf } from '../engine/tensor.ts';
 import type { FileAccess } from '../storage/storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
-import type { TrainedModel } from './layers-format.ts';
+import type { BaseWeights, TrainedModel } from './layers-format.ts';
 import type { ModelTensor, StreamedTensor } from './source-tensor.ts';
 
 /** The model in a checkpoint. */
@@ -23,12 +24,22 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
+/** See hugging-face/base-model.ts. `storage` has the checkpoint. */
+export type OpenBase = (layout: Layout, storage: FileAccess) => BaseWeights;
+
+/** Undefined if the checkpoint has all its weights. Throws StorageError if it has not, and `openBase` is missing. */
+export function baseOf(file: string, layout: Layout, storage: FileAccess, openBase: OpenBase | undefined) {
+  if (layout.referenced.length === 0) return undefined;
+  if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage);
+  throw unusable(file, 'its frozen weights are in its base model; use the output of hayate export');
+}
+
 /**
  * Opens the model in a checkpoint. A small model is loaded, so that the report can embed it. The weights of a larger
  * one are read and verified when they are used.
  * @throws StorageError if the file is unusable
  */
-export async function readModel(file: string, storage: FileAccess): Promise<CheckpointModel> {
+export async function readModel(file: string, storage: FileAccess, openBase?: OpenBase): Promise<CheckpointModel> {
   const result = await withFile(file, storage, async (opened) => {
     const layout = await readLayout(opened);
     if (!layout.ok) return layout;
@@ -39,9 +50,11 @@ export async function readModel(file: string, storage: FileAccess): Promise<Chec
     const names = new Set(layers.weights.map(({ name }) => name));
     const own = openTensors({ ...opened, path: file }, layout.value, storage);
     const stored = [...own.filter(({ name }) => names.has(name)), ...frozen.value];
-    const tensors = new Map((await weightsOf(file, stored)).map((tensor) => [tensor.name, tensor]));
-    const frozenNames = new Set(frozen.value.map(({ name }) => name));
-    return { jobUid, step, model: { layers, tensors, frozen: frozenNames, history } };
+    const base = baseOf(file, layout.value, storage, openBase);
+    const weights = [...(await weightsOf(file, stored)), ...(base?.tensors ?? [])];
+    const tensors = new Map(weights.map((tensor) => [tensor.name, tensor]));
+    const frozenNames = new Set(namesOf([...frozen.value, ...layout.value.referenced]));
+    return { jobUid, step, model: { layers, tensors, frozen: frozenNames, history, base } };
   });
   if ('reason' in result) throw unusable(file, result.reason);
   return result;

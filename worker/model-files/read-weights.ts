@@ -17,7 +17,7 @@ import { ProgramError } from '../program/program-error.ts';
 import { resolveLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { StorageError } from '../storage/storage-error.ts';
-import { streamed } from './read-model.ts';
+import { baseOf, type OpenBase, streamed } from './read-model.ts';
 import type { StreamedTensor } from './source-tensor.ts';
 import { concatenate, isHttp, ModelFiles } from './weights-file.ts';
 
@@ -79,16 +79,17 @@ const maxTensors = 200_000;
  * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
  * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
  * @param source a URL, or a path relative to `directory`
+ * @param openBase for a checkpoint that refers to its base model
  * @throws ProgramError if the source cannot be read or parsed
  */
-export async function readWeights(source: string, directory: string): Promise<StreamedTensor[]> {
+export async function readWeights(source: string, directory: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
   let location = source;
   try {
     if (!isHttp(source))
       location = source.startsWith('file:') ? fileURLToPath(source) : resolveLocation(directory, source);
     const files = new ModelFiles(location);
     if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
-      return withoutSlots(await openSafetensors(files, location));
+      return withoutSlots(await openSafetensors(files, location, openBase));
     const manifest = await files.open();
     if (manifest.bytes > maxManifestBytes) throw new Error(`it is larger than ${formatBytes(maxManifestBytes)}`);
     const json = parseBoundedJson((await readBytes(manifest)).toString('utf8'));
@@ -142,8 +143,8 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-async function openSafetensors(files: ModelFiles, location: string): Promise<StreamedTensor[]> {
-  const file = await files.open(location);
+/** The float tensors of a safetensors file, and its header. Throws if it is malformed. */
+export async function parseSafetensors(file: ReadableFile): Promise<{ header: Buffer; tensors: StreamedTensor[] }> {
   const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
   if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
     const advice =
@@ -167,6 +168,12 @@ async function openSafetensors(files: ModelFiles, location: string): Promise<Str
     if (declaredBytes > file.bytes - headerEnd) throw new Error('its tensors overlap');
     return [tensor];
   });
+  return { header, tensors };
+}
+
+async function openSafetensors(files: ModelFiles, location: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
+  const file = await files.open(location);
+  const { header, tensors } = await parseSafetensors(file);
   const checkpoint = decodeLayout(header);
   if (!checkpoint.ok) return tensors;
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
@@ -174,7 +181,9 @@ async function openSafetensors(files: ModelFiles, location: string): Promise<Str
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
   const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
-  return stored.map((tensor) => streamed(location, tensor));
+  // A stranger's server must not make the job read a folder or a repository of its choice.
+  const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
+  return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
 }
 
 function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {

@@ -10,6 +10,10 @@ export interface StreamedTensor extends TensorSpec {
   ranges?: (() => ElementRange[]) | undefined;
   /** Known for the tensors of a checkpoint. */
   sha256?: string;
+  /** Set if the tensor is computed by transposing this one, which is cheaper to read. */
+  inPyTorchOrder?: StreamedTensor;
+  /** Set if reading it may download a model, so that one rank should read it for all. */
+  isOfBaseModel?: true;
 }
 
 export type ModelTensor = StateTensor | StreamedTensor;
@@ -24,6 +28,7 @@ export type SourceTensor = ModelTensor & {
   storedAs?: string;
   addend?: ModelTensor | undefined;
   ranges?: StreamedTensor['ranges'];
+  isOfBaseModel?: true;
 };
 
 export function valuesOf(

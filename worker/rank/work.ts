@@ -23,6 +23,7 @@ import type { EarlyBuild } from './start/early-build.ts';
 import { EarlyLoad } from './start/early-load.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './start/executables.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
+import { withBaseModelAdvice } from './state/base-model.ts';
 import { folderDescriber, PretrainedFiles } from './state/initial-weights.ts';
 import { gracePeriodMs, jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, openPinnedRevisions, trainingDigest } from './state/restore.ts';
@@ -306,7 +307,7 @@ class Attempt {
     const { telemetry, retained, unwind } = this.#resources;
     const cause = await firstCause(error, this.#group, this.#context, telemetry.stepsDone);
     unwind.defer(() => this.#backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
-    return new WorkerError(this.#startupPlan.attachTo(cause), { cause: error });
+    return new WorkerError(this.#startupPlan.attachTo(withBaseModelAdvice(cause, this.#context)), { cause: error });
   }
 
   /** Logs a warning and has rank 0 report it, so that it becomes a condition of the job. */

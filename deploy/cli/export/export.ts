@@ -51,15 +51,15 @@ export async function exportModels(
       if (/-of-\d+\.safetensors$/.test(name)) terminal.write(`${job}: writing ${name}\n`);
     };
     let shownTenths = -1;
-    const onDownload = ({ bytes, totalBytes }: Transfer) => {
+    const onDownload = ({ bytes, totalBytes, isVerifying }: Transfer) => {
       const tenths = Math.floor((10 * bytes) / totalBytes);
-      if (tenths > shownTenths)
-        terminal.write(
-          `${job}: downloading the base model for the weights that training does not use, ${10 * tenths} %\n`,
-        );
+      const activity = isVerifying ? 'verifying' : 'downloading';
+      if (tenths !== shownTenths) terminal.write(`${job}: ${activity} the base model, ${10 * tenths} %\n`);
       shownTenths = tenths;
     };
-    const { step, model } = await withNewestIntact(checkpoints, selector, terminal, ({ model }) => {
+    const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
+    const load = (file: string) => checkpoints.load(file, base);
+    const { step, model } = await withNewestIntact({ ...checkpoints, load }, selector, terminal, ({ model }) => {
       const { format, dtype, merge } = request;
       const options = { dtype, merge, beforeReplacing, onFile, onDownload, setting: '--output' };
       return exportModel(directory, model, format, options);
@@ -68,6 +68,11 @@ export async function exportModels(
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
   }
   return 0;
+}
+
+function baseLocation(folder: string | undefined, { cwd }: Terminal) {
+  if (folder === undefined) return undefined;
+  return { name: isS3Url(folder) ? folder : resolve(cwd, folder) };
 }
 
 /** Opens the latest models of a local run or of a job on a cluster. */
@@ -79,7 +84,7 @@ export async function* modelsOf(request: Source, terminal: Terminal, env: NodeJS
 type Model = Awaited<ReturnType<typeof loadModel>>;
 
 interface Checkpoints extends FoundCheckpoint {
-  load: (file: string) => Promise<Model>;
+  load: typeof loadModel;
   isStored: (file: string) => Promise<boolean>;
 }
 

@@ -102,13 +102,16 @@ export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, se
   const files = selectCheckpoints(all, selector);
   if (files.length === 0) throw noCheckpoint(`job ${metadata.name} in ${directory}`, all, selector);
   const remote: Parameters<typeof loadRemoteModel>[1] = {
-    sizeOf: async (path) => (all.includes(path) ? Number(await run(['stat', '-c', '%s', path])) : undefined),
+    async sizeOf(path) {
+      const size = String(await run(['sh', '-c', 'test ! -f "$0" || stat -Lc %s "$0"', path]));
+      return size === '' ? undefined : Number(size);
+    },
     read: (path, offset, bytes) =>
       run(['dd', `if=${path}`, 'bs=1M', 'iflag=skip_bytes,count_bytes,fullblock', `skip=${offset}`, `count=${bytes}`]),
   };
   return {
     files,
-    load: (file: string) => loadRemoteModel(file, remote),
+    load: (file: string, base?: Parameters<typeof loadRemoteModel>[2]) => loadRemoteModel(file, remote, base),
     isStored: async (file: string) => (await list()).includes(file),
   };
 }

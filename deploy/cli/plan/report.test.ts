@@ -111,6 +111,14 @@ describe('predictionLines', () => {
     assert.deepEqual([{}, { volumeClaimName: 'a' }, { directory: 's3://a/b' }].map(request), ['385Gi', '33Gi', '33Gi']);
   });
 
+  it('suggests ephemeral storage for the download of a base model, and for no copy of it', () => {
+    const baseModel = { downloadBytes: 2 ** 36, isReferenced: true, exportsAdapter: true };
+    const lora = { ...onGpu, parameters: 2 ** 28, frozenParameters: 2 ** 35, baseModel };
+    const request = (keep: number) => /request (\S+) of ephemeral/.exec(predictionLines(lora, keep).join())?.[1];
+    // The adapter takes 1 GiB.
+    assert.deepEqual([0, 2].map(request), ['65Gi', '76Gi']);
+  });
+
   it('omits the comparison if stock TensorFlow.js cannot train the program', () => {
     assert.doesNotMatch(text({ ...onCpu, stockPeakBytes: 0 }), /stock/);
   });

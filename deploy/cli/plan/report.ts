@@ -117,13 +117,15 @@ export function checkpointsInPod({ volumeClaimName, directory, keep }: TrainingJ
 const scratchBytes = 2 ** 30;
 
 /**
- * An upper estimate of what rank 0 writes to its node: a download of the weights in float32 and, without a volume, the
+ * An upper estimate of what rank 0 writes to its node: the download of the weights and, without a volume, the
  * checkpoints with Adam's two moments, one more that is being written, and the last and the best model.
  */
-function diskBytes({ parameters, frozenParameters }: Prediction, keep: number): number {
+function diskBytes({ parameters, frozenParameters, baseModel }: Prediction, keep: number): number {
   const modelBytes = 4 * (parameters + frozenParameters);
-  const storedBytes = (keep + 1) * 12 * parameters + 4 * frozenParameters + 2 * modelBytes;
-  return scratchBytes + modelBytes + (keep > 0 ? storedBytes : 0);
+  const frozenBytes = baseModel?.isReferenced ? 0 : 4 * frozenParameters;
+  const exportBytes = baseModel?.exportsAdapter ? 4 * parameters : modelBytes;
+  const storedBytes = (keep + 1) * 12 * parameters + frozenBytes + 2 * exportBytes;
+  return scratchBytes + (baseModel?.downloadBytes ?? modelBytes) + (keep > 0 ? storedBytes : 0);
 }
 
 function deviceText({ settings, engine, gpu }: Prediction): string {

@@ -19,6 +19,8 @@ export class HubServer {
   fault: ((content: Buffer, response: ServerResponse) => void) | undefined;
   /** The next requests exceed the rate limit, and are told to wait for these seconds. */
   readonly limits: number[] = [];
+  /** This many of the next requests get 503. */
+  failures = 0;
   readonly #folder: string;
   readonly #repository: { owner: string; sha: string };
   readonly #server = createServer((request, response) => this.#respond(request, response));
@@ -45,6 +47,7 @@ export class HubServer {
     const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
     const seconds = this.limits.shift();
     if (seconds !== undefined) response.writeHead(429, { ratelimit: `"api";r=0;t=${seconds}` }).end();
+    else if (this.failures-- > 0) response.writeHead(503).end();
     else if (route === undefined) response.writeHead(404).end();
     else if (route === 'revision') response.end(JSON.stringify({ sha }));
     else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));

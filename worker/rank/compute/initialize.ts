@@ -1,3 +1,4 @@
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors } from '../../checkpoint/state-buffer.ts';
@@ -5,7 +6,7 @@ import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
-import type { Shard } from '../../graph/saved-model.ts';
+import type { SavedModel, Shard } from '../../graph/saved-model.ts';
 import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
@@ -21,6 +22,8 @@ export interface InitializeRequest {
   /** The names of the weights that come from other ranks. */
   received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
+  /** Set if `state` has only the weights that a checkpoint refers to. They do not depend on an initial adapter. */
+  isBaseOnly?: boolean;
 }
 
 interface Sharing {
@@ -41,15 +44,18 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: TracedTraining,
-  { state, received, initialWeights, onlyEvaluates }: InitializeRequest,
+  { state, received, initialWeights, onlyEvaluates, isBaseOnly }: InitializeRequest,
   onRead?: (tensors: number, total: number) => void,
+  onDownload?: (progress: Transfer) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
     await initializeState(initializers, state, received);
     return { kind: 'initialized' };
   }
   const { source } = initialWeights;
-  const fit = await matchPretrainedWeights(initialWeights, state, model);
+  const fit = await matchPretrainedWeights(initialWeights, state, isBaseOnly ? withoutAdapter(model) : model, onDownload);
+  if (isBaseOnly && fit.missing.length > 0)
+    throw new ProgramError('badWeights', `${source} lacks the frozen weights ${listNames(fit.missing)}`);
   if (onlyEvaluates && fit.missing.length > 0) {
     const problem = `training.steps is 0, but these weights would be random: ${listNames(fit.missing)}`;
     throw new ProgramError('badWeights', `${problem}; for a classifier, list the classes of the model in classes`);
@@ -62,8 +68,13 @@ export async function initialize(
   }
   await initializeState(initializers, state, fit.matched);
   const messages = [...matchMessages(fit, source), ...describeLora(model)];
-  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched };
+  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, ofBaseModel: fit.ofBaseModel ?? [] };
   return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
+}
+
+function withoutAdapter(model: SavedModel): SavedModel {
+  const pretrained = model.pretrained!;
+  return { ...model, pretrained: { ...pretrained, source: { ...pretrained.source!, adapter: undefined } } };
 }
 
 /** Rank 0 also reads the replicated tensors, which it broadcasts later. */
@@ -77,8 +88,8 @@ async function readShare(
   using peers = receivers && new (await import('../../transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
-  const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
-    !peers || names.has(name) ? 'whole' : 'shared',
+  const { whole = [], shared = [] } = Object.groupBy(sources, ({ name, isOfBaseModel }) =>
+    !peers || names.has(name) || isOfBaseModel ? 'whole' : 'shared',
   );
   const reads = [...(reader.index > 0 ? [] : planReads(whole, wholeTensor)), ...planReads(shared, reader)];
   await loadReads(reads, { targets, peers }, onProgress);

@@ -75,6 +75,8 @@ export interface PretrainedWeights {
   source: PretrainedSource;
   /** The weights of the model that its files may have. */
   names: ReadonlySet<string>;
+  /** Whether a new job's checkpoints should refer to these files for its frozen weights. */
+  isReferenced?: boolean;
 }
 
 /** Compute thread → main thread. */

@@ -1,5 +1,5 @@
 import type { MessagePort } from 'node:worker_threads';
-import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type Transfer, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,
@@ -32,6 +32,7 @@ import { openEngine } from '../../engine/open.ts';
 import { failureOf, withDoctorHint } from '../../errors/classify.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { StateTensor } from '../../graph/saved-model.ts';
+import { isWorthReferring } from '../../hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../hugging-face/load-weights.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
@@ -235,13 +236,15 @@ class Compute {
     if (pretrained?.source === undefined) return;
     checkDeclaredSize(pretrained, initializers);
     const names = new Set(pretrained.weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
-    this.#post({ kind: 'pretrained', source: pretrained.source, names });
+    const isReferenced = !this.#onlyEvaluates && isWorthReferring(pretrained, initializers);
+    this.#post({ kind: 'pretrained', source: pretrained.source, names, isReferenced });
   }
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const report = this.#throttledProgress();
     const onRead = (tensors: number, total: number) => report({ loading: { tensors, total } });
-    this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead));
+    const onDownload = (download: Transfer) => report({ download });
+    this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead, onDownload));
   }
 
   #throttledProgress(): (progress: StartupProgress) => void {

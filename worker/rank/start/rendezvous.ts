@@ -35,6 +35,7 @@ import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
+import { checkBaseFiles, referToBaseModel } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
 import { resume, trainingDigest, withDataStreams, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
@@ -133,7 +134,6 @@ export async function rendezvous(
     totalSteps(config.training, built.datasetSize, start);
   const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
   const withProgram = { ...identified, program: [...context.program] };
-  const identityAt = (start: TrainingState) => withDuration(withProgram, start, steps(start));
   const { restored, isRestored, savesNow } = await restoreWithPeers(
     context,
     { initial: buffer, steps, initialize, onRead: reading.add },
@@ -146,7 +146,10 @@ export async function rendezvous(
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(context, built);
   const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
+  const referenced = await referToBaseModel(context, { compute, pretrained, shards }, restored, initialWeights);
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
+  const baseFiles = config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
+  const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const ordered = built.isDataSharded ? withDataStreams(newest) : newest;
   const {
@@ -161,7 +164,7 @@ export async function rendezvous(
   const stateDigest = isEmpty ? '' : await replicaDigest(local);
   saver?.markUnusable(unusable);
   saver?.setIdentity(identityAt(local));
-  saver?.setModel(built.model, { tensors: local.frozen ?? [], stored: restored.storedFrozen });
+  saver?.setModel(built.model, { tensors: local.frozen ?? [], referenced, stored: restored.storedFrozen });
   if (config.rank === 0 && local.step < steps(local)) await saver?.checkFreeSpace(local);
   if (otherJob !== undefined && local.earlyStopping !== undefined) await saver?.inheritBest(otherJob, onDownload);
   if (savesNow) saver?.save(local, history && { ...history, warnings });
@@ -177,7 +180,10 @@ export async function rendezvous(
     step: local.step,
     stateDigest,
     finished: outcome !== undefined,
-    metadata: config.rank === 0 && retained.snapshots ? encodeMetadata({ ...local, history, warnings }) : undefined,
+    metadata:
+      config.rank === 0 && retained.snapshots
+        ? encodeMetadata({ ...local, history, warnings, identity: identityAt(local) })
+        : undefined,
   });
   const state = await broadcastState(context, { group, backend, compute }, local, start, onDownload);
   retained.buffer = buffer;
@@ -196,6 +202,7 @@ export async function rendezvous(
       ...common,
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
+      identity: { ...common.identity, baseFiles: shared.identity?.baseFiles },
       history: shared.history,
       warnings: shared.warnings ?? [],
     };

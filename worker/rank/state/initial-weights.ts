@@ -1,7 +1,8 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, resolve } from 'node:path';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
-import { jobIn } from '../../checkpoint/earlier-model.ts';
+import { jobIn, modelDirectory } from '../../checkpoint/earlier-model.ts';
+import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
@@ -10,6 +11,7 @@ import type { BuildSummary } from '../../compile/summary.ts';
 import { failureOf } from '../../errors/classify.ts';
 import { HubCache } from '../../hub/cache.ts';
 import { type DownloadProgress, maxBytesOf } from '../../hub/repository.ts';
+import { digestBaseFiles } from '../../hugging-face/base-model.ts';
 import { parseJson } from '../../hugging-face/config.ts';
 import { fetchWeights, weightsFiles } from '../../hugging-face/load-weights.ts';
 import { describeFolder } from '../../hugging-face/model-source.ts';
@@ -20,6 +22,7 @@ import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import { isS3 } from '../../storage/location.ts';
+import { StorageError } from '../../storage/storage-error.ts';
 import type { Initialized } from '../compute/initialize.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { PretrainedWeights } from '../compute/messages.ts';
@@ -56,6 +59,8 @@ export class PretrainedFiles {
   #weights: PretrainedWeights | undefined;
   #files: Promise<CachedFile[][]> | undefined;
   #isNewJob: Promise<boolean> | undefined;
+  #paths: Promise<string[]> | undefined;
+  #digests: Promise<BaseFile[]> | undefined;
 
   /** @param onProgress may throw to cancel the download */
   constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
@@ -63,10 +68,36 @@ export class PretrainedFiles {
     this.#onProgress = onProgress;
   }
 
-  /** Downloads them unless the job has a checkpoint to resume from. Throws WorkerError or StorageError. */
+  /** Downloads them unless the job has a checkpoint, which may not need them. Throws WorkerError or StorageError. */
   async prefetch(weights: PretrainedWeights): Promise<void> {
     this.#weights = weights;
-    if (this.#context.config.rank === 0) await this.fetchIfNewJob();
+    if (this.#context.config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced) await this.digests();
+  }
+
+  /** Undefined unless the model starts from a Hugging Face model. */
+  get source(): ModelLocation | undefined {
+    return this.#weights?.source;
+  }
+
+  /** Whether a new job refers to the base model's files. It must not if its own export would replace them. */
+  get isReferenced(): boolean {
+    if (this.#weights?.isReferenced !== true) return false;
+    const exported = modelDirectory(checkpointDirectory(this.#context), this.#context.config.job);
+    return !`${this.#weights.source.name}/`.startsWith(`${exported}/`);
+  }
+
+  /**
+   * On rank 0: downloads and hashes the files of the base model. Call it both before and after they are read.
+   * @throws WorkerError; or StorageError, also if they have changed since the first call
+   */
+  async digests(): Promise<BaseFile[]> {
+    this.#paths ??= this.fetch().then(() => fetchWeights(this.source!).catch(throwAsWorkerError));
+    const paths = await this.#paths;
+    const digest = () => digestBaseFiles(paths, this.#onProgress).catch(throwAsWorkerError);
+    const first = await (this.#digests ??= digest());
+    const change = baseFileChange(first, await digest());
+    if (change === undefined) return first;
+    throw new StorageError('failed', `while ${this.source!.name} was read, its file ${change}`);
   }
 
   /** On rank 0: whether the job starts from these files. If so, it waits for their download. */
@@ -97,9 +128,7 @@ export class PretrainedFiles {
       const paths = await fetchWeights(location, this.#onProgress, kind);
       return paths.map((path) => ({ repository: location.name, commit: location.commit!, name: basename(path) }));
     };
-    this.#files ??= Array.fromAsync(this.#onHub, fetchAll).catch((cause: unknown) => {
-      throw new WorkerError(failureOf(cause, undefined), { cause });
-    });
+    this.#files ??= Array.fromAsync(this.#onHub, fetchAll).catch(throwAsWorkerError);
     return (await this.#files).flat();
   }
 
@@ -119,6 +148,10 @@ export class PretrainedFiles {
     const { source } = this.#weights ?? {};
     return [source, source?.adapter].flatMap((location) => (location?.commit === undefined ? [] : [location]));
   }
+}
+
+function throwAsWorkerError(cause: unknown): never {
+  throw cause instanceof StorageError ? cause : new WorkerError(failureOf(cause, undefined), { cause });
 }
 
 /** Whether the weights are in a folder of this pod, or complete in its cache of the Hub. */

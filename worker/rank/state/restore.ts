@@ -5,6 +5,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { digestWeights } from '../../checkpoint/digest.ts';
 import { readJson } from '../../checkpoint/file.ts';
+import { namesOf } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
@@ -46,6 +47,8 @@ export interface Restored {
   identity?: JobIdentity | undefined;
   /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
   storedFrozen?: readonly string[] | undefined;
+  /** The names of the frozen weights that the checkpoint leaves to the base model, and that `state` still lacks. */
+  referenced?: readonly string[] | undefined;
   /** The history stored in the checkpoint. */
   history?: History | undefined;
 }
@@ -96,6 +99,7 @@ export async function restore(context: Context, requirements: Requirements, iden
     skipped: passedOver[0],
     otherJob,
     storedFrozen,
+    referenced: namesOf(newest.referenced),
     history,
     resumedFrom,
     identity: newest.identity,
@@ -124,15 +128,17 @@ export function checkResumable(
   throw refusal(refused, job, refused.reason === 'ProgramChanged' ? newStageAdvice(config, job) : undefined);
 }
 
+export const resumeAdvice = (job: string, undo: string) =>
+  `To resume, delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
+
 /** The failure is permanent, so the message explains how a new job can resume. */
-function refusal(
+export function refusal(
   { reason, problem, undo }: { reason: string; problem: string; undo: string },
   job: string,
   alternative?: string,
 ): WorkerError {
-  const again = `delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
   const choices = [
-    `To resume, ${again}`,
+    resumeAdvice(job, undo),
     'to start from scratch, omit resumeFrom',
     ...(alternative === undefined ? [] : [alternative]),
   ];

@@ -2,7 +2,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
 import { modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
-import { writeFrozen } from '../../checkpoint/frozen.ts';
+import { splitFrozen, writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import {
@@ -23,6 +23,7 @@ import { NonFiniteError } from '../../errors/non-finite.ts';
 import { holdsBaseModel } from '../../export/hugging-face.ts';
 import { defaultFormats, trainedModel, writeModel } from '../../export/write-model.ts';
 import type { SavedModel, StateTensor } from '../../graph/saved-model.ts';
+import { baseOpener } from '../../hugging-face/base-model.ts';
 import { readModel } from '../../model-files/read-model.ts';
 import { joinLocation } from '../../storage/location.ts';
 import { chunksOf, type FileAccess } from '../../storage/storage.ts';
@@ -57,7 +58,9 @@ interface Writing extends WriteOptions {
 
 interface FrozenWeights {
   tensors: readonly StateTensor[];
-  /** Their digests, once this attempt has read them from the job's directory, or written them to it. */
+  /** The names of those that stay in the files of the base model. */
+  referenced?: readonly string[];
+  /** The digests of the others, once this attempt has read them from the job's directory, or written them to it. */
   stored?: readonly string[] | undefined;
 }
 
@@ -97,7 +100,7 @@ export class Saver {
 
   /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
   async checkFreeSpace(state: TrainingState): Promise<void> {
-    const unwritten = this.#frozen.stored ? { ...state, frozen: [] } : state;
+    const unwritten = { ...state, frozen: this.#unwrittenFrozen };
     await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
@@ -197,8 +200,10 @@ export class Saver {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen } = this.#frozen;
+    // The best model may be that of an earlier job, which had the base model in another place.
+    const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
     const model = hasShardedWeights({ ...state, frozen })
-      ? { ...(await readModel(this.#saved!.file, storage)).model, history }
+      ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
       : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
     // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
@@ -219,7 +224,7 @@ export class Saver {
     };
     await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
-      const { model: kept } = await readModel(best, storage);
+      const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });
     }
     return outputPath;
@@ -234,6 +239,11 @@ export class Saver {
     } catch (cause) {
       throw storageError(outputPath, 'write the result', cause);
     }
+  }
+
+  get #unwrittenFrozen(): StateTensor[] {
+    const { tensors, referenced = [], stored } = this.#frozen;
+    return stored ? [] : splitFrozen(tensors, referenced).stored;
   }
 
   #modelPath(job: JobName): string {
@@ -292,10 +302,7 @@ export class Saver {
 
   #countingWrites(tensors: readonly StateTensor[]): Writing {
     const { onProgress, storage } = this.#options;
-    const progress = {
-      bytes: 0,
-      totalBytes: totalBytes([...tensors, ...(this.#frozen.stored ? [] : this.#frozen.tensors)]),
-    };
+    const progress = { bytes: 0, totalBytes: totalBytes([...tensors, ...this.#unwrittenFrozen]) };
     const counting = <T extends FileAccess>(files: T): T => {
       if (onProgress === undefined || progress.totalBytes <= smallStateBytes) return files;
       const write: FileAccess['write'] = (file, content) =>
@@ -328,20 +335,21 @@ export class Saver {
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
-    const frozen = this.#frozen;
-    frozen.stored ??= await writeFrozen(frozen.tensors, this.#options, storage, writers);
+    const { stored: frozen, referenced } = splitFrozen(this.#frozen.tensors, this.#frozen.referenced ?? []);
+    const frozenDigests = (this.#frozen.stored ??= await writeFrozen(frozen, this.#options, storage, writers));
     if (this.#hasInheritedBest) {
-      await relinkBest(new Map(frozen.stored.map((digest, at) => [frozen.tensors[at]!.name, digest])), this.#options);
+      await relinkBest(new Map(frozenDigests.map((digest, at) => [frozen[at]!.name, digest])), this.#options);
       this.#hasInheritedBest = false;
     }
     const place = { directory: attemptDirectory(this.#options), stem: name.replace('.safetensors', ''), jobUid };
     const { digests, shards } = await writeShards(state.tensors, place, writers);
     if (writers?.rank) return undefined;
-    return encodeCheckpoint(jobUid, { ...state, frozen: frozen.tensors }, [...digests, ...frozen.stored], {
+    return encodeCheckpoint(jobUid, { ...state, frozen }, [...digests, ...frozenDigests], {
       identity: this.#identity,
       model: this.#model,
       history,
       shards,
+      referenced,
     });
   }
 }

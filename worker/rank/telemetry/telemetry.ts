@@ -198,9 +198,9 @@ export class Telemetry {
 
   /** Logs every tenth of a transfer. */
   downloading(progress: Transfer): void {
-    const { bytes, totalBytes, kind } = progress;
+    const { bytes, totalBytes } = progress;
     const tenths = (of: Transfer | undefined) =>
-      of && of.kind === kind ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
+      of && describeTransfer(of) === describeTransfer(progress) ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
     if (tenths(progress) > tenths(this.#download))
       this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
     this.#download = progress;

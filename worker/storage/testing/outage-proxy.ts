@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 /**
  * - `reset`: connections are closed
@@ -22,6 +23,9 @@ export class OutageProxy {
   affectedRequests = 0;
   /** The size of the server's response to each GET request. */
   readonly downloads: { path: string; bytes: number }[] = [];
+  /** For the bodies of all requests together. */
+  uploadBytesPerSecond = Infinity;
+  #uploadEndMs = 0;
 
   constructor(targetPort: number) {
     this.#targetPort = targetPort;
@@ -68,6 +72,15 @@ export class OutageProxy {
       else answer.once('data', (chunk: Buffer) => response.write(chunk.subarray(0, -1), () => response.destroy()));
     });
     forwarded.on('error', () => response.destroy());
-    pipeline(incoming, forwarded, () => {});
+    pipeline(this.uploadBytesPerSecond === Infinity ? incoming : this.#throttled(incoming), forwarded, () => {});
+  }
+
+  async *#throttled(body: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+    for await (const chunk of body) {
+      const startMs = Math.max(this.#uploadEndMs, performance.now());
+      this.#uploadEndMs = startMs + (1000 * chunk.length) / this.uploadBytesPerSecond;
+      await sleep(this.#uploadEndMs - performance.now());
+      yield chunk;
+    }
   }
 }

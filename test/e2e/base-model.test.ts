@@ -1,0 +1,190 @@
+import assert from 'node:assert/strict';
+import { cpSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
+import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
+import { elementsOf } from '../../worker/engine/tensor.ts';
+import { fixture, readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
+import { S3Storage } from '../../worker/storage/s3.ts';
+import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { engineEnvOf } from './engine-env.ts';
+import { complete, outputs, programNamed } from './outcomes.ts';
+import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
+
+const xla = { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' };
+
+/** Writes a Llama whose matrices are all `width` × `width`, except for the embedding. */
+function writeLlama(folder: string, width: number, layers: number): void {
+  const matrices = ['q', 'k', 'v', 'o'].map((name) => `self_attn.${name}`).concat('mlp.gate', 'mlp.up', 'mlp.down');
+  const ofLayer = (layer: number) => [
+    ...matrices.map((name) => ({ name: `model.layers.${layer}.${name}_proj.weight`, shape: [width, width] })),
+    ...['input', 'post_attention'].map((name) => ({
+      name: `model.layers.${layer}.${name}_layernorm.weight`,
+      shape: [width],
+    })),
+  ];
+  const tensors = [
+    { name: 'model.embed_tokens.weight', shape: [32, width] },
+    ...range(layers).flatMap(ofLayer),
+    { name: 'model.norm.weight', shape: [width] },
+  ];
+  const count = tensors.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
+  const values = new Float32Array(count).map((_, at) => 0.05 * Math.sin(at * (at % 97)));
+  const sizes = { hidden_size: width, intermediate_size: width, num_hidden_layers: layers, num_attention_heads: 4 };
+  const config = { model_type: 'llama', vocab_size: 32, tie_word_embeddings: true, ...sizes };
+  mkdirSync(folder);
+  writeFileSync(`${folder}/config.json`, JSON.stringify(config));
+  writeFileSync(`${folder}/model.safetensors`, Buffer.concat([safetensorsHeader(tensors, {}), ...byteChunks(values)]));
+}
+
+describe('a LoRA job and its base model', function () {
+  this.timeout(900_000);
+  let rig: WorkerRig;
+  beforeEach(() => {
+    rig = new WorkerRig();
+  });
+  afterEach(() => rig.close());
+
+  const at = (name: string) => path.join(rig.directory, name);
+  const adapterOf = (job: string) => at(`checkpoints/models/default/${job}/adapter_model.safetensors`);
+  const lora = (model: string, parameters = {}): WorkerGroupOptions => ({
+    ...patience,
+    program: programNamed('lora'),
+    parameters: { model, ...parameters },
+    worldSize: 1,
+    globalBatchSize: 6,
+  });
+  const undisturbed = { jobUid: 'undisturbed', jobName: 'undisturbed' };
+  async function failureOf(options: WorkerGroupOptions) {
+    const workers = rig.start(options);
+    const { code, termination } = await workers[0]!.ended;
+    return { ...termination!, code };
+  }
+
+  it('writes at most four times its adapter for a checkpoint', async () => {
+    writeLlama(at('base'), 256, 2);
+    await complete(rig, { ...lora(at('base'), { rank: 16 }), steps: 1 });
+    // The first checkpoint is the largest, since it includes what a job writes only once.
+    const written = globSync(at('checkpoints/uid-1/**/*.safetensors')).filter((file) => !file.includes('best.'));
+    const bytes = written.reduce((sum, file) => sum + statSync(file).size, 0);
+    const ratio = bytes / statSync(adapterOf('job')).size;
+    assert.ok(ratio > 3 && ratio <= 4, `it wrote ${ratio.toFixed(2)} times its adapter`);
+  });
+
+  it('refuses a file that has changed or is missing, loses nothing, and resumes from a copy @e2e', async () => {
+    writeLlama(at('base'), 128, 1);
+    cpSync(at('base'), at('copy'), { recursive: true });
+    const expected = await complete(rig, { ...lora(at('base')), ...undisturbed, steps: 4 });
+    await complete(rig, { ...lora(at('base')), steps: 2 });
+    const stored = () => globSync(at('checkpoints/uid-1/**/*.safetensors')).map((file) => readFileSync(file));
+    const before = stored();
+    const restart = { ...lora(at('base')), steps: 4, reached: { step: 2, checkpointStep: 2 } };
+
+    // One bit, between the blocks that the fingerprint of a folder samples.
+    const file = at('base/model.safetensors');
+    const content = readFileSync(file);
+    content[6000 + (content.length % 4)]! ^= 1;
+    writeFileSync(file, content);
+    const changed = await failureOf({ ...restart, attempt: 2 });
+    assert.partialDeepStrictEqual(changed, { code: 2, reason: 'BaseModelChanged' });
+    assert.match(changed.message, /step 2 .*base, the file model\.safetensors has changed.*checkpoint\.resumeFrom: job/);
+    rmSync(file);
+    const missing = await failureOf({ ...restart, attempt: 3 });
+    assert.partialDeepStrictEqual(missing, { code: 3, reason: 'BadWeights' });
+    assert.match(missing.message, /base: it has no model\.safetensors.*checkpoint\.resumeFrom: job/);
+    assert.deepEqual(stored(), before);
+
+    const moved = { ...lora(at('copy')), steps: 4, jobUid: 'uid-2', checkpoint: { resumeFrom: 'job' } };
+    const { workers, digest } = await complete(rig, moved);
+    assert.match(outputs(workers), /from step 2 to 4/);
+    assert.equal(digest, expected.digest);
+    assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
+  });
+
+  it('resumes a checkpoint of 0.4 from its own frozen weights, without a download @e2e', async () => {
+    const hub = new HubServer(fixture('llama'));
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const job = { ...lora('test/llama'), steps: 4, env: { HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') } };
+    cpSync(path.join(import.meta.dirname, 'checkpoints-0.4'), at('checkpoints/uid-1'), { recursive: true });
+    const restart = { ...job, checkpoint: { acceptChangedProgram: true } };
+    assert.match(outputs((await complete(rig, { ...restart, attempt: 2, steps: 3 })).workers), /from step 2 to 3/);
+    assert.match(outputs((await complete(rig, { ...restart, attempt: 3 })).workers), /from step 3 to 4/);
+    assert.ok(!hub.downloads.includes('model.safetensors'));
+    await complete(rig, { ...job, ...undisturbed });
+    await assertSameAdapter(1e-5);
+  });
+
+  it('continues in a surviving pod without another download, while the Hub is down @e2e', async () => {
+    const hub = new HubServer(fixture('llama'));
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const env = { HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') };
+    const job = { ...lora('test/llama'), worldSize: 2, steps: 1e6, everySteps: 5, rejoin: true, env };
+    const workers = rig.start(job);
+    await workers[0]!.waitForOutput(/wrote \S+step-\d+/);
+    workers[1]!.signal('SIGKILL');
+    hub.close();
+    const replacement = rig.replace(workers, 1, { ...job, attempt: 2 });
+    await replacement.waitForOutput(/from step [1-9]\d* to/);
+    assert.equal(hub.downloads.filter((name) => name === 'model.safetensors').length, 1);
+  });
+
+  async function assertSameAdapter(tolerance: number): Promise<void> {
+    const actual = await readSafetensors(adapterOf('job'));
+    for (const [name, { data }] of Object.entries(await readSafetensors(adapterOf('undisturbed'))))
+      assert.ok(relativeError(actual[name]!.data, data) < tolerance, name);
+  }
+
+  it('resumes QLoRA with other shards, after the base has moved from the Hub to a folder @native', async () => {
+    writeLlama(at('hub'), 64, 1);
+    const hub = new HubServer(at('hub'));
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const env = { ...xla, HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') };
+    const qlora = (model: string) => ({ ...lora(model, { quantization: 'nf4' }), env });
+    await complete(rig, { ...qlora('test/llama'), steps: 2, worldSize: 2, sharding: 'Full' });
+    renameSync(at('hub'), at('folder'));
+    const resumed = { jobUid: 'uid-2', checkpoint: { resumeFrom: 'job' }, worldSize: 3, sharding: 'Full' } as const;
+    const { workers } = await complete(rig, { ...qlora(at('folder')), ...resumed, steps: 4 });
+    assert.match(outputs(workers), /from step 2 to 4/);
+    assert.deepEqual(globSync(at('checkpoints/*/frozen*')), []);
+    await complete(rig, { ...qlora(at('folder')), ...undisturbed, steps: 4 });
+    await assertSameAdapter(1e-3);
+  });
+
+  it('saves within its grace period after SIGTERM at step 10, if the storage accepts 5 MB/s @long', async () => {
+    const s3 = await startS3Server();
+    await using _ = { [Symbol.asyncDispose]: () => s3.close() };
+    // A copy of these 235 MB would take 47 s.
+    writeLlama(at('base'), 2048, 2);
+    const storage = new S3Storage({ timeoutMs: () => 60_000 }, s3.config);
+    for (const name of ['config.json', 'model.safetensors'])
+      await storage.write(`${s3.url}/base/${name}`, [readFileSync(at(`base/${name}`))]);
+    s3.proxy.uploadBytesPerSecond = 5e6;
+    const job = {
+      ...lora(`${s3.url}/base`, { rank: 16 }),
+      worldSize: 2,
+      sharding: 'Full',
+      deterministic: true,
+      steps: 30,
+      gracePeriodSeconds: 15,
+      checkpointDirectory: `${s3.url}/training`,
+      env: { ...xla, ...s3.env },
+    } as const;
+
+    const workers = rig.start(job);
+    await workers[0]!.waitForOutput(/from step 0 to/);
+    while (JSON.parse((await workers[0]!.get('/status')).text).step < 10) await sleep(20);
+    for (const worker of workers) worker.signal('SIGTERM');
+    const [exit] = await Promise.all(workers.map(({ ended }) => ended));
+    const [, step] = /stopped after step (\d+), with all ranks/.exec(exit!.termination!.message) ?? [];
+    assert.ok(Number(step) >= 10, outputs(workers));
+
+    s3.proxy.uploadBytesPerSecond = Infinity;
+    const resumed = await complete(rig, { ...job, attempt: 2 });
+    assert.match(outputs(resumed.workers), new RegExp(`from step ${step} to 30`));
+    assert.equal(resumed.digest, (await complete(rig, { ...job, ...undisturbed })).digest);
+    // The base is in S3, so the export is merged, from the files that the checkpoint names.
+    assert.ok((await s3.contents()).objects.includes('training/models/default/job/best/model.safetensors'));
+  });
+});
