@@ -89,7 +89,10 @@ describe('a LoRA job and its base model', function () {
     writeFileSync(file, content);
     const changed = await failureOf({ ...restart, attempt: 2 });
     assert.partialDeepStrictEqual(changed, { code: 2, reason: 'BaseModelChanged' });
-    assert.match(changed.message, /step 2 .*base, the file model\.safetensors has changed.*checkpoint\.resumeFrom: job/);
+    assert.match(
+      changed.message,
+      /step 2 .*base, the file model\.safetensors has changed.*checkpoint\.resumeFrom: job/,
+    );
     rmSync(file);
     const missing = await failureOf({ ...restart, attempt: 3 });
     assert.partialDeepStrictEqual(missing, { code: 3, reason: 'BadWeights' });

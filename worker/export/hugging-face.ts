@@ -47,10 +47,10 @@ export function isReplaced(name: string): boolean {
 }
 
 /** Whether `folder` holds the base model of `model`, and `model` is a LoRA adapter or lacks weights that it has. */
-export function holdsBaseModel(folder: string, { layers: { pretrained } }: TrainedModel): boolean {
+export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial =
     pretrained !== undefined && (pretrained.adapterConfig !== undefined || mayPassOnWeights(pretrained));
-  const base = isPartial ? pretrained?.source?.name : undefined;
+  const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
   if (base === undefined || !isAbsolute(base)) return false;
   try {
     const a = statSync(base, { bigint: true });
@@ -155,15 +155,17 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
     const ofExperts = adapters.get(mapping.name);
-    const rounding = isTrained || isOfEarlierJob || ofExperts ? { isTrained: true } : await unchanged(inPyTorchOrder(stored) ?? stored);
+    const rounding =
+      isTrained || isOfEarlierJob || ofExperts
+        ? { isTrained: true }
+        : await unchanged(inPyTorchOrder(stored) ?? stored);
     for (const entry of toStateDict(mapping, ofExperts ? merged(stored, mapping, ofExperts, model) : stored)) {
       const adapter = adapters.get(entry.name);
       if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
       else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
     }
   }
-  for (const entry of await otherWeights(model, options))
-    stateDict.push({ ...entry, ...(await unchanged(entry)) });
+  for (const entry of await otherWeights(model, options)) stateDict.push({ ...entry, ...(await unchanged(entry)) });
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
   const lineage = { base: hubBaseOf(pretrained), dtype: baseDtype === dtype ? undefined : baseDtype };

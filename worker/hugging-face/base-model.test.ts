@@ -3,11 +3,11 @@ import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, renameSync, r
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { namesOf, splitFrozen } from '../checkpoint/frozen.ts';
-import { safetensorsFile } from '../export/safetensors-format.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import { readNewest } from '../checkpoint/read.ts';
 import { allocateState, allTensors } from '../checkpoint/state-buffer.ts';
 import { openEngine } from '../engine/open.ts';
+import { safetensorsFile } from '../export/safetensors-format.ts';
 import { trainedModel, type WriteOptions, writeModel } from '../export/write-model.ts';
 import { exportModel, isDamaged, loadModel, loadRemoteModel } from '../inspect/model.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
@@ -52,7 +52,10 @@ describe('a checkpoint that refers to its base model @integration', function () 
   async function save(folder: string, options: BuildOptions = { lora }) {
     const { training, state } = await load(folder, options);
     const source = training.model.pretrained!.source!;
-    const { match } = await initialize(training, { state, initialWeights: { source: source.name, context: context() } });
+    const { match } = await initialize(training, {
+      state,
+      initialWeights: { source: source.name, context: context() },
+    });
     for (const { data } of state.tensors) data.set(data.map((_, at) => Math.sin(at)));
     const handlers = { watch: <T>(_: number, write: Promise<T>) => write, onSaved() {}, onFailure: assert.ifError };
     const saver = new Saver({ directory: root, jobUid: 'job', attempt: 1, keep: 1, storage, ...handlers });
@@ -103,7 +106,13 @@ describe('a checkpoint that refers to its base model @integration', function () 
     await assert.rejects(merge(), /model-0000\d-of-00002\.safetensors is missing; .* --base-model/);
     assert.deepEqual(readdirSync(output), adapterFiles);
     await merge(moved);
-    assert.deepEqual(readFileSync(`${output}/model.safetensors`), await exported(inMemory, 'huggingface', { merge: true }));
+    assert.deepEqual(
+      readFileSync(`${output}/model.safetensors`),
+      await exported(inMemory, 'huggingface', { merge: true }),
+    );
+
+    const { model } = await loadModel(file, { location: { name: moved } });
+    await assert.rejects(exportModel(moved, model, undefined, { merge: true }), /holds the base model/);
 
     const shard = join(moved, 'model-00002-of-00002.safetensors');
     writeFileSync(shard, new Uint8Array(readFileSync(shard)).fill(1, -1));

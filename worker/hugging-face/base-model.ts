@@ -37,7 +37,10 @@ const minFrozenShare = 0.1;
 export function isWorthReferring({ weights }: PretrainedInfo, layout: StateLayout): boolean {
   const ofBase = new Map(weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
   const elements = (tensors: readonly TensorSpec[]) =>
-    tensors.reduce((sum, { name, shape }) => sum + (ofBase.has(name) ? elementsOf(ofBase.get(name)!.quantized ?? shape) : 0), 0);
+    tensors.reduce(
+      (sum, { name, shape }) => sum + (ofBase.has(name) ? elementsOf(ofBase.get(name)!.quantized ?? shape) : 0),
+      0,
+    );
   const unchanged = layout.frozen?.filter(({ name }) => !ofBase.get(name)?.isMerged) ?? [];
   return elements(unchanged) > minFrozenShare * elements(allTensors(layout));
 }
@@ -146,7 +149,7 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
       const converted = { ...stored, chunks: convertedChunks, ranges: () => [rangeOf(spec)] };
       return quantized === undefined ? { ...converted, inPyTorchOrder: stored } : converted;
     });
-    return { tensors, open };
+    return { location: place, tensors, open };
   };
 }
 

@@ -172,7 +172,9 @@ export async function matchStateDict(
   // Starts with the weights that the program added.
   const missing = withoutSlots(allTensors(layout)).flatMap(({ name }) => (mapped.has(name) ? [] : [name]));
   const problems: string[] = [];
-  const adapted = new Set(mappings.filter(({ role, isMerged }) => role === 'adapter' || isMerged).map(({ name }) => name));
+  const adapted = new Set(
+    mappings.filter(({ role, isMerged }) => role === 'adapter' || isMerged).map(({ name }) => name),
+  );
   const vocabSize = textConfig(config)['vocab_size'];
   /** The initial values of an entry of the state dict, after the changes of added tokens and of the adapter. */
   const initialValues = (mapping: WeightMapping, key: string, rows: number | undefined) => {
@@ -182,7 +184,11 @@ export async function matchStateDict(
     const base = grows ? withMeanRows(stored, rows!) : stored;
     if (adapter === undefined || isOfExperts(mapping)) return base;
     const fused = mapping.keys.flatMap((each) => find(each) ?? []);
-    const values = adapter.apply(mapping, key, base && mapping.wasQuantized ? roundedEntry(mapping, base, fused) : base);
+    const values = adapter.apply(
+      mapping,
+      key,
+      base && mapping.wasQuantized ? roundedEntry(mapping, base, fused) : base,
+    );
     if (values !== base) adapted.add(mapping.name);
     return values;
   };

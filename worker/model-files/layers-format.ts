@@ -20,6 +20,8 @@ export interface TrainedModel {
 
 /** The frozen weights that a checkpoint refers to instead of storing them. */
 export interface BaseWeights {
+  /** A folder, an `s3://` URL or a name on the Hub. */
+  location: string;
   /** The first that is read calls `open`. */
   tensors: readonly StreamedTensor[];
   /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */

@@ -53,7 +53,12 @@ export async function initialize(
     return { kind: 'initialized' };
   }
   const { source } = initialWeights;
-  const fit = await matchPretrainedWeights(initialWeights, state, isBaseOnly ? withoutAdapter(model) : model, onDownload);
+  const fit = await matchPretrainedWeights(
+    initialWeights,
+    state,
+    isBaseOnly ? withoutAdapter(model) : model,
+    onDownload,
+  );
   if (isBaseOnly && fit.missing.length > 0)
     throw new ProgramError('badWeights', `${source} lacks the frozen weights ${listNames(fit.missing)}`);
   if (onlyEvaluates && fit.missing.length > 0) {

@@ -148,7 +148,8 @@ export async function rendezvous(
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
   const referenced = await referToBaseModel(context, { compute, pretrained, shards }, restored, initialWeights);
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
-  const baseFiles = config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
+  const baseFiles =
+    config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
   const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const ordered = built.isDataSharded ? withDataStreams(newest) : newest;

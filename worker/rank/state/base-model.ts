@@ -1,10 +1,10 @@
 import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { hasShardedWeights } from '../../checkpoint/state-buffer.ts';
+import type { Termination } from '../../errors/termination.ts';
 import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
-import { terminationOf, WorkerError } from '../termination.ts';
 import { initializeWeights, type PretrainedFiles } from './initial-weights.ts';
 import { type Restored, refusal, resumeAdvice } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
@@ -24,7 +24,8 @@ const undo = 'a model that has the former files, in any place';
 
 /**
  * Decides which frozen weights the job's checkpoints refer to, and reads them as a first start does if the state comes
- * from such a checkpoint. A job whose checkpoint has stored them keeps to that copy. All ranks must call it concurrently.
+ * from such a checkpoint. A job whose checkpoint has stored them keeps to that copy. All ranks must call it
+ * concurrently.
  * @param match of the initial weights, if training starts from them
  * @returns their names. Empty on a rank that writes no checkpoints.
  * @throws WorkerError or StorageError
@@ -42,13 +43,16 @@ export async function referToBaseModel(
     await checkBaseFiles(context, pretrained, restored);
     plan = { names: restored.referenced, isRestored: true };
   }
-  if (shards !== undefined) plan = JSON.parse((await shards.allGather('base', rank === 0 ? JSON.stringify(plan) : ''))[0]!);
+  if (shards !== undefined)
+    plan = JSON.parse((await shards.allGather('base', rank === 0 ? JSON.stringify(plan) : ''))[0]!);
 
   const { referenced: frozen } = splitFrozen(restored.state.frozen ?? [], plan.names);
   const state = { step: 0, tensors: [], frozen };
   // The other ranks get replicated weights from the broadcast.
   if (plan.isRestored && (rank === 0 || hasShardedWeights(state))) {
-    const baseOnly: Parts['compute'] = { initialize: (request) => compute.initialize({ ...request, isBaseOnly: true }) };
+    const baseOnly: Parts['compute'] = {
+      initialize: (request) => compute.initialize({ ...request, isBaseOnly: true }),
+    };
     await initializeWeights(context, baseOnly, state, pretrained.source?.name, shards, pretrained);
   }
   return namesOf(frozen);
@@ -67,17 +71,17 @@ export async function checkBaseFiles(
   const files = source === undefined ? [] : await pretrained.digests();
   const change = identity?.baseFiles && baseFileChange(identity.baseFiles, files);
   if (change === undefined) return files;
-  const model = source === undefined ? 'the model has none' : `in ${[source.name, source.commit ?? []].flat().join('@')}`;
+  const model =
+    source === undefined ? 'the model has none' : `in ${[source.name, source.commit ?? []].flat().join('@')}`;
   const problem = `step ${state.step} needs the frozen weights of its base model, but ${model}, the file ${change}`;
   const job = otherJob === undefined ? config.job.name : config.checkpoint.resumeFrom!;
   throw refusal({ reason: 'BaseModelChanged', problem, undo }, job);
 }
 
 /** A model that cannot be opened fails the job for good, mostly before it has looked for a checkpoint. */
-export function withBaseModelAdvice(error: unknown, { config: { reached, job } }: Context): unknown {
-  const termination = terminationOf(error);
-  if (termination.reason !== 'BadWeights' || !reached?.checkpointStep) return error;
+export function withBaseModelAdvice(termination: Termination, { config: { reached, job } }: Context): Termination {
+  if (termination.reason !== 'BadWeights' || !reached?.checkpointStep) return termination;
   const kept = `The checkpoint of step ${reached.checkpointStep} is kept`;
   const message = `${termination.message}. ${kept}. ${resumeAdvice(job.name, undo)}`;
-  return new WorkerError({ ...termination, message }, { cause: error });
+  return { ...termination, message };
 }
