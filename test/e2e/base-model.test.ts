@@ -158,35 +158,36 @@ describe('a LoRA job and its base model', function () {
   it('saves within its grace period after SIGTERM at step 10, if the storage accepts 5 MB/s @long', async () => {
     const s3 = await startS3Server();
     await using _ = { [Symbol.asyncDispose]: () => s3.close() };
-    // A copy of these 235 MB would take 47 s.
-    writeLlama(at('base'), 2048, 2);
+    writeLlama(at('base'), 1024, 2);
     const storage = new S3Storage({ timeoutMs: () => 60_000 }, s3.config);
     for (const name of ['config.json', 'model.safetensors'])
       await storage.write(`${s3.url}/base/${name}`, [readFileSync(at(`base/${name}`))]);
     s3.proxy.uploadBytesPerSecond = 5e6;
     const job = {
-      ...lora(`${s3.url}/base`, { rank: 16 }),
+      ...lora(`${s3.url}/base`),
       worldSize: 2,
       sharding: 'Full',
       deterministic: true,
-      steps: 30,
-      gracePeriodSeconds: 15,
+      gracePeriodSeconds: 120,
       checkpointDirectory: `${s3.url}/training`,
       env: { ...xla, ...s3.env },
     } as const;
 
-    const workers = rig.start(job);
+    const workers = rig.start({ ...job, steps: 1e6 });
     await workers[0]!.waitForOutput(/from step 0 to/);
     while (JSON.parse((await workers[0]!.get('/status')).text).step < 10) await sleep(20);
     for (const worker of workers) worker.signal('SIGTERM');
     const [exit] = await Promise.all(workers.map(({ ended }) => ended));
     const [, step] = /stopped after step (\d+), with all ranks/.exec(exit!.termination!.message) ?? [];
     assert.ok(Number(step) >= 10, outputs(workers));
+    // The grace period would forgive a copy of this model, but not that of a large one.
+    assert.ok(s3.proxy.throttledBytes < statSync(at('base/model.safetensors')).size / 10, `${s3.proxy.throttledBytes}`);
 
     s3.proxy.uploadBytesPerSecond = Infinity;
-    const resumed = await complete(rig, { ...job, attempt: 2 });
-    assert.match(outputs(resumed.workers), new RegExp(`from step ${step} to 30`));
-    assert.equal(resumed.digest, (await complete(rig, { ...job, ...undisturbed })).digest);
+    const steps = Number(step) + 2;
+    const resumed = await complete(rig, { ...job, steps, attempt: 2 });
+    assert.match(outputs(resumed.workers), new RegExp(`from step ${step} to ${steps}`));
+    assert.equal(resumed.digest, (await complete(rig, { ...job, ...undisturbed, steps })).digest);
     // The base is in S3, so the export is merged, from the files that the checkpoint names.
     assert.ok((await s3.contents()).objects.includes('training/models/default/job/best/model.safetensors'));
   });

@@ -25,6 +25,8 @@ export class OutageProxy {
   readonly downloads: { path: string; bytes: number }[] = [];
   /** For the bodies of all requests together. */
   uploadBytesPerSecond = Infinity;
+  /** Uploaded while that was finite. */
+  throttledBytes = 0;
   #uploadEndMs = 0;
 
   constructor(targetPort: number) {
@@ -77,9 +79,10 @@ export class OutageProxy {
 
   async *#throttled(body: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
     for await (const chunk of body) {
+      this.throttledBytes += chunk.length;
       const startMs = Math.max(this.#uploadEndMs, performance.now());
       this.#uploadEndMs = startMs + (1000 * chunk.length) / this.uploadBytesPerSecond;
-      await sleep(this.#uploadEndMs - performance.now());
+      await sleep(Math.max(0, this.#uploadEndMs - performance.now()));
       yield chunk;
     }
   }
