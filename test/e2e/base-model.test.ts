@@ -7,6 +7,7 @@ import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
 import { fixture, readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
+import { loadModel } from '../../worker/inspect/model.ts';
 import { S3Storage } from '../../worker/storage/s3.ts';
 import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
 import { engineEnvOf } from './engine-env.ts';
@@ -153,6 +154,33 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen*')), []);
     await complete(rig, { ...qlora(at('folder')), ...undisturbed, steps: 4 });
     await assertSameAdapter(1e-3);
+  });
+
+  it("resumes DPO on another job's adapter with Hybrid, and downloads in only one of two pods @long", async () => {
+    const hub = new HubServer(fixture('llama3'));
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const env = { ...xla, HF_ENDPOINT: await hub.listen() };
+    const rows = range(24).map((at) => ({ prompt: `after ${at}`, chosen: ` ${at + 1}`, rejected: ' none' }));
+    writeFileSync(at('pairs.jsonl'), rows.map((row) => JSON.stringify(row)).join('\n'));
+    const common = { ...patience, env, globalBatchSize: 4, envByWorker: range(2).map((pod) => ({ HF_HOME: at(`${pod}`) })) };
+    await complete(rig, { ...lora('test/llama'), ...common, jobUid: 'sft', jobName: 'sft', steps: 3 });
+    const settings = { sequenceLength: 16, lora: {}, learningRate: 1e-2, lrSchedulerType: 'constant' };
+    const dpo = {
+      ...common,
+      program: { builtin: 'dpo' },
+      parameters: { model: 'job:sft', data: at('pairs.jsonl'), ...settings },
+      worldSize: 4,
+      processesPerWorker: 2,
+      sharding: 'Hybrid',
+    } as const;
+    await complete(rig, { ...dpo, steps: 2 });
+    const { workers, digest } = await complete(rig, { ...dpo, steps: 4, attempt: 2 });
+    assert.match(outputs(workers), /from step 2 to 4/);
+    assert.equal(digest, (await complete(rig, { ...dpo, ...undisturbed, steps: 4 })).digest);
+    assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 2);
+    const { frozen, base } = (await loadModel(at('checkpoints/uid-1/2/step-4.safetensors'))).model;
+    // The reference has the matrices A and B for the queries and values of two layers.
+    assert.equal(frozen!.size - base!.tensors.length, 8);
   });
 
   it('saves within its grace period after SIGTERM at step 10, if the storage accepts 5 MB/s @long', async () => {

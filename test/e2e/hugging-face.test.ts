@@ -8,7 +8,7 @@ import { commit, HubServer } from '../../worker/hugging-face/testing/hub-server.
 
 const root = path.resolve(import.meta.dirname, '../..');
 
-const base = path.join(root, 'worker/hugging-face/testing/fixtures/llama3');
+const tinyModel = path.join(root, 'worker/hugging-face/testing/fixtures/llama3');
 
 describe('the SmolLM2 example', function () {
   this.timeout(900_000);
@@ -18,7 +18,7 @@ describe('the SmolLM2 example', function () {
   beforeEach(() => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-smollm2-'));
     cpSync(path.join(root, 'deploy/examples/hugging-face'), directory, { recursive: true });
-    hub = new HubServer(base);
+    hub = new HubServer(tinyModel);
     env = process.env;
   });
   afterEach(() => {
@@ -78,7 +78,7 @@ describe('the SmolLM2 example', function () {
     const merge = ['export', 'smollm2', '--merge', '--overwrite'];
     await assert.rejects(hayate(...merge), { stderr: /frozen weights are in test\/SmolLM2-135M, .* --base-model/s });
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);
-    assert.match((await hayate(...merge, '--base-model', base)).stdout, /merged model after/);
+    assert.match((await hayate(...merge, '--base-model', tinyModel)).stdout, /merged model after/);
     const merged = ['README.md', 'config.json', 'index.html', 'model.safetensors', 'tokenizer.json'];
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), merged);
   });
