@@ -162,7 +162,12 @@ describe('a LoRA job and its base model', function () {
     const env = { ...xla, HF_ENDPOINT: await hub.listen() };
     const rows = range(24).map((at) => ({ prompt: `after ${at}`, chosen: ` ${at + 1}`, rejected: ' none' }));
     writeFileSync(at('pairs.jsonl'), rows.map((row) => JSON.stringify(row)).join('\n'));
-    const common = { ...patience, env, globalBatchSize: 4, envByWorker: range(2).map((pod) => ({ HF_HOME: at(`${pod}`) })) };
+    const common = {
+      ...patience,
+      env,
+      globalBatchSize: 4,
+      envByWorker: range(2).map((pod) => ({ HF_HOME: at(`${pod}`) })),
+    };
     await complete(rig, { ...lora('test/llama'), ...common, jobUid: 'sft', jobName: 'sft', steps: 3 });
     const settings = { sequenceLength: 16, lora: {}, learningRate: 1e-2, lrSchedulerType: 'constant' };
     const dpo = {
