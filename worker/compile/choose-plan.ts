@@ -25,7 +25,7 @@ interface Choice {
   estimate?: Candidate | undefined;
 }
 
-interface ChosenPlan extends CompiledPlan, Choice {
+interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes'> {
   /** Set if a pool was reserved for the plan. */
   poolBytes?: number | undefined;
   isStored?: true;
@@ -52,8 +52,8 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const key = keyOf(planner);
     const stored = await store?.get(key);
     if (stored !== undefined) {
-      const choice = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      const poolBytes = request.reservePool?.(choice.reservedForBytes);
+      const { reservedForBytes, ...choice } = JSON.parse(Buffer.from(stored).toString()) as Choice;
+      const poolBytes = request.reservePool?.(reservedForBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) {

@@ -77,8 +77,11 @@ describe('predictionLines', () => {
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);
   });
 
-  it('lists excluded memory: the CUDA context, and kernel scratch if the engine is unavailable', () => {
-    assert.match(text(onGpu), /excludes {2}GPU memory of the driver, the CUDA context/);
+  it("accounts for a GPU's memory, and excludes kernel scratch if the engine is unavailable", () => {
+    const pool = { poolBytes: 2 ** 31, peakBytes: 2 ** 30, collectiveBytes: 0 };
+    const allowances = { contextBytes: 2 ** 30, executablesBytes: 2 ** 29, communicatorsBytes: 0 };
+    const accounted = text({ ...onGpu, memoryAccount: { totalBytes: 2 ** 34, ...pool, ...allowances } });
+    assert.match(accounted, /· of the GPU's 16\.0 GiB, a pool of 2\.00 GiB .* 1\.00 GiB for the CUDA context/);
     assert.doesNotMatch(text(onGpu), /from shapes alone/);
     const chosen = text({ ...onGpu, choices: ['25 segments'] });
     assert.match(chosen, /device.*\n +· 25 segments\n/);

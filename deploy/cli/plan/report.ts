@@ -171,7 +171,7 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       plannedReuseBytes: reusedBytes,
       readAheadBytes,
       stockPeakBytes,
-      account: memoryAccount,
+      ...(memoryAccount && { account: memoryAccount }),
       podRequestBytes: podRequestBytes(prediction),
     },
     ephemeralStorageBytes: diskBytes(prediction, keep),
