@@ -87,6 +87,8 @@ export class Coordinator {
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
+  /** After NCCL's broadcast, another rank may ask for the state before rank 0 offers it. */
+  readonly #stateOffered = Promise.withResolvers<void>();
   readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
@@ -114,6 +116,7 @@ export class Coordinator {
   /** Publishes rank 0's state. Resolves when it has been sent to all `ranks`. */
   offerState(chunks: readonly Uint8Array[], ranks: readonly number[], onSent: OnSent = () => {}): Promise<void> {
     this.#state = { chunks, pendingRanks: new Set(ranks), onSent };
+    this.#stateOffered.resolve();
     return this.#stateSent.promise;
   }
 
@@ -260,8 +263,9 @@ export class Coordinator {
 
   async #fetchState(call: FetchCall<Hello>): Promise<void> {
     call.on('error', () => {});
-    if (!this.#isOfAttempt(call.request) || this.#state === undefined) return refuse(call, 'state');
-    const { chunks, pendingRanks, onSent } = this.#state;
+    if (!this.#isOfAttempt(call.request)) return refuse(call, 'state');
+    await this.#stateOffered.promise;
+    const { chunks, pendingRanks, onSent } = this.#state!;
     if (pendingRanks.has(call.request.rank)) await stream(call, chunks, onSent);
     if (!call.cancelled) pendingRanks.delete(call.request.rank);
     if (pendingRanks.size === 0) this.#stateSent.resolve();

@@ -243,7 +243,7 @@ describe('membership over gRPC', () => {
     const first = members[1]!.member.done({ step: 5, weightsDigest: 'w' }).then(() => {
       completed = true;
     });
-    await members[2]!.member.fetchState([]).catch(() => {});
+    await members[2]!.member.describeFolder('any').catch(() => {});
     assert.equal(completed, false);
     await Promise.all([first, ...[0, 2].map((r) => members[r]!.member.done({ step: 5, weightsDigest: 'w' }))]);
     assert.equal(completed, true);
@@ -355,6 +355,20 @@ describe('membership over gRPC', () => {
     void coordinator.offerState(chunks, [1, 2]);
     await assert.rejects(members[1]!.member.fetchState([Buffer.alloc(1000)]), /larger than 1000 bytes/);
     await assert.rejects(members[2]!.member.fetchState([Buffer.alloc(2 << 20)]), /smaller than 2097152 bytes/);
+  });
+
+  it('lets a rank wait for a state that rank 0 has yet to offer, as it may after the broadcast of NCCL', async () => {
+    const { coordinator } = await listen();
+    const members = group(coordinator);
+    await start(members);
+    const target = Buffer.alloc(3);
+    const fetched = members[1]!.member.fetchState([target]);
+    assert.equal(
+      await Promise.race([fetched, new Promise((resolve) => setTimeout(resolve, 200, 'waiting'))]),
+      'waiting',
+    );
+    await Promise.all([coordinator.offerState([Buffer.from('abc')], [1]), fetched]);
+    assert.equal(target.toString(), 'abc');
   });
 
   it('stops all ranks at a common step on a stop request', async () => {
