@@ -1,18 +1,23 @@
 import assert from 'node:assert/strict';
-import { relativeError } from '../../../worker/hugging-face/testing/fine-tune.ts';
-import { complete, programNamed } from '../outcomes.ts';
-import { type WorkerGroupOptions } from '../worker-group.ts';
+import { cpSync, readFileSync, writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { fixture, relativeError } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { complete, outputs, programNamed } from '../outcomes.ts';
+import { rankPids } from '../rank-processes.ts';
+import { range, type WorkerGroupOptions } from '../worker-group.ts';
 import { EmulatedGpuRig, twoByTwo } from './rig.ts';
 
 describe('workers on emulated GPUs', function () {
-  this.timeout(900_000);
+  this.timeout(1_800_000);
   let rig: EmulatedGpuRig;
   beforeEach(() => void (rig = new EmulatedGpuRig()));
   afterEach(() => rig.close());
 
-  const dense = { program: programNamed('accumulating'), globalBatchSize: 12, everySteps: 8 };
-
+  /** Checks the job that has run on GPUs against `job` on CPUs. `tolerance` is relative to the norm of the weights. */
   async function assertWeightsOfCpus(job: WorkerGroupOptions, tolerance: number) {
+    assert.deepEqual(rig.lateNcclAllocations(), []);
+    const page = readFileSync(`${rig.directory}/checkpoints/models/default/job/index.html`, 'utf8');
+    assert.ok(page.includes('<figure class="timeline">'), 'rank 0 recorded no step');
     const reference = await complete(rig, rig.onCpus(job));
     const error = relativeError(await rig.weights(), await rig.weights('reference'));
     console.log(`      the weights differ by ${error.toExponential(1)}`);
@@ -20,8 +25,97 @@ describe('workers on emulated GPUs', function () {
     return reference;
   }
 
-  it('train to the weights of one CPU rank on 2 × 2 ranks with Hybrid @native', async () => {
-    await complete(rig, await rig.onGpus({ ...dense, ...twoByTwo, steps: 24, sharding: 'Hybrid' }));
-    await assertWeightsOfCpus({ ...dense, worldSize: 1, steps: 24 }, 1e-5);
+  /** Steps 12 and 20 are recorded: they end an update, and no checkpoint drains them. */
+  const dense = { program: programNamed('accumulating'), globalBatchSize: 12, everySteps: 8, steps: 24 };
+
+  for (const sharding of ['None', 'Optimizer', 'Hybrid', 'Full'] as const) {
+    const tags = sharding === 'Hybrid' ? '@sanitized @long' : '@long';
+    it(`train to the weights of one CPU rank on 2 × 2 ranks: ${sharding} ${tags}`, async () => {
+      await complete(rig, await rig.onGpus({ ...dense, ...twoByTwo, sharding }));
+      await assertWeightsOfCpus({ ...dense, worldSize: 1 }, 1e-5);
+    });
+  }
+
+  it('train like CPUs on 2 × 2 ranks in bfloat16, also between pods @long', async () => {
+    const precisions = { precision: 'BFloat16', gradientPrecision: 'BFloat16' } as const;
+    const job = { ...dense, ...twoByTwo, ...precisions, sharding: 'Optimizer' } as const;
+    await complete(rig, await rig.onGpus(job));
+    await assertWeightsOfCpus(job, 1e-3);
   });
+
+  /** Kills a rank of the second pod after the checkpoint of step 8, and lets the first pod rejoin with its GPUs. */
+  async function killAndRejoin(job: WorkerGroupOptions): Promise<void> {
+    const rejoining = await rig.onGpus({ ...job, rejoin: true });
+    const [firstNode, secondNode] = rejoining.envByWorker!;
+    const workers = rig.start({ ...rejoining, envByWorker: [firstNode!, { ...secondNode, HANGS_AT_STEP: '14' }] });
+    await workers[0]!.waitForOutput(/wrote \S+step-8\./);
+    process.kill(rankPids(workers[1]!)[1]!, 'SIGKILL');
+    await workers[1]!.ended;
+    rig.replace(workers, 1, { ...rejoining, attempt: 2, env: { ...rejoining.env, ...secondNode } });
+    const codes = await Promise.all(workers.map(async ({ ended }) => (await ended).code));
+    assert.deepEqual(codes, [0, 0], outputs(workers));
+    assert.match(workers[0]!.output, /rejoining in attempt 2[^]*from step [1-9]\d* to/);
+  }
+
+  for (const [sharding, resized, worldSize, tier] of [
+    ['Full', 'None', 2, '@native'],
+    ['None', 'Optimizer', 3, '@long'],
+  ] as const) {
+    it(`survive a kill on 2 × 2 ranks with ${sharding}, and resume on ${worldSize} with ${resized} ${tier}`, async () => {
+      const job = { ...dense, program: programNamed('interrupted') };
+      await killAndRejoin({ ...job, ...twoByTwo, sharding });
+      const resumed = await complete(
+        rig,
+        await rig.onGpus({ ...job, worldSize, sharding: resized, steps: 48, attempt: 3 }),
+      );
+      assert.match(outputs(resumed.workers), /from step 24 to 48/);
+      await assertWeightsOfCpus({ ...job, worldSize: 1, steps: 48 }, 1e-5);
+    });
+  }
+
+  function expertsJob(parameters: Record<string, unknown> = {}): WorkerGroupOptions {
+    const model = path.join(rig.directory, 'model');
+    cpSync(fixture('qwen3_moe'), model, { recursive: true });
+    cpSync(fixture('llama3/tokenizer.json'), path.join(model, 'tokenizer.json'));
+    const data = path.join(rig.directory, 'data.jsonl');
+    const rows = range(60).map((at) => JSON.stringify({ prompt: `after ${at}`, completion: ` ${at + 1}` }));
+    writeFileSync(data, rows.join('\n'));
+    return {
+      program: { builtin: 'causal-lm' },
+      parameters: {
+        model,
+        data,
+        lora: { targetModules: 'all-linear' },
+        sequenceLength: 16,
+        packing: false,
+        gradientAccumulationSteps: 2,
+        learningRate: 1e-2,
+        validationEverySteps: 16,
+        maxNewTokens: 3,
+        ...parameters,
+      },
+      globalBatchSize: 4,
+      steps: 24,
+      everySteps: 8,
+    };
+  }
+
+  /** With Int4, a value that differs in its last bit may be rounded to another level. */
+  const methods: Record<string, [job: WorkerGroupOptions, parameters: Record<string, unknown>, tolerance: number]> = {
+    'LoRA, Hybrid, Int4': [{ sharding: 'Hybrid', quantization: 'Int4' }, {}, 2e-2],
+    'QLoRA, Full': [{ sharding: 'Full' }, { quantization: 'nf4' }, 1e-4],
+  };
+  for (const [name, [options, parameters, tolerance]] of Object.entries(methods)) {
+    it(`fine-tune experts on 2 × 2 ranks as CPUs do, with validation and completions: ${name} @long`, async () => {
+      const job = { ...expertsJob(parameters), ...options, ...twoByTwo };
+      const actual = (await complete(rig, await rig.onGpus(job))).reports[0]!;
+      const isExact = job.quantization === undefined;
+      const onCpus = isExact ? { ...job, worldSize: 1, processesPerWorker: 1, sharding: 'None' as const } : job;
+      const expected = (await assertWeightsOfCpus(onCpus, tolerance)).reports[0]!;
+      const lossRatio = actual.validation!.metrics['loss']! / expected.validation!.metrics['loss']!;
+      assert.ok(Math.abs(lossRatio - 1) < tolerance, `the validation loss is ${lossRatio} times that of CPUs`);
+      assert.equal(actual.completion!.before, expected.completion!.before);
+      if (isExact) assert.equal(actual.completion!.after, expected.completion!.after);
+    });
+  }
 });

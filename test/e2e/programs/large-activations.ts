@@ -7,7 +7,8 @@ export default defineTraining({
   model: (tf) =>
     tf.sequential({
       layers: [
-        tf.layers.dense({ inputShape: [12], units: 1 << 18, activation: 'tanh' }),
+        tf.layers.dense({ inputShape: [12], units: 32 }),
+        tf.layers.dense({ units: 1 << 18, activation: 'tanh' }),
         tf.layers.dense({ units: 4 }),
       ],
     }),

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
 import type { AllReducePlan, Bucket } from '../../../communication/types.ts';
 import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
-import { emulatedGpu, emulatorVariables } from '../testing/emulated-gpu/emulator.ts';
+import { type EmulatorSettings, emulatedGpu, emulatorVariables } from '../testing/emulated-gpu/emulator.ts';
 import { layOutBuffers } from './all-reduce.ts';
 import { type Mps, startMps } from './mps.ts';
 import { sharedGpuEnvironment } from './shared-gpu.ts';
@@ -87,6 +87,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   afterEach(async function () {
     if (this.currentTest?.state === 'failed') await Promise.all(pool.splice(0).map((rank) => rank.kill()));
     await Promise.all(pool.map((rank) => rank.call('close')));
+    await emulate({ concurrent: 0, delayMs: 0 });
     if (isReal) await endProcesses();
   });
   after(async () => {
@@ -100,6 +101,10 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   }
 
   const onAll = <T>(body: (rank: Rank, at: number) => Promise<T>) => Promise.all(ranks.map(body));
+
+  /** Has no effect on a real GPU. */
+  const emulate = (settings: EmulatorSettings) =>
+    Promise.all(pool.map((rank) => rank.call('setEnvironment', emulatorVariables(settings))));
 
   async function start(count: number): Promise<void> {
     while (pool.length < count) pool.push(new RankProcess<Commands>(main, pool.length, env));
@@ -207,7 +212,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     ],
   };
   for (const level of ['withinPod', 'betweenPods'] as const) {
-    it(`reduce-scatters and all-gathers ${level}, and aborts all communicators`, async () => {
+    it(`reduce-scatters and all-gathers ${level}, and aborts all communicators @sanitized`, async () => {
       await connectTwoPods();
       const local = ranks.map((_, at) => gradientOf(planOf(4, [32]), at));
       const step = async (rank: Rank, at: number) => floatsOf((await rank.call('step', bytesOf(local[at]!))).sums);
@@ -235,12 +240,13 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
 
   it('completes a collective within a pod while one between pods waits for its peers', async () => {
     await connectTwoPods();
-    if (!isReal) await onAll((rank) => rank.call('setEnvironment', 'EMULATED_NCCL_CONCURRENT', '1'));
+    // The first collective of a kind waits for its peers on the launching thread.
+    await onAll((rank) => rank.call('launchLevels', [0, 1], [0, 1]));
+    await emulate({ concurrent: 1 });
     await Promise.all(ranks.slice(0, 2).map((rank) => rank.call('launchLevels', [0, 1], [1])));
     await onAll((rank, at) =>
       at < 2 ? rank.call('launchLevels', [], [0]) : rank.call('launchLevels', [0, 1], [0, 1]),
     );
-    if (!isReal) await onAll((rank) => rank.call('setEnvironment', 'EMULATED_NCCL_CONCURRENT', '0'));
   });
 
   it('runs an all-to-all between pods before or after a collective within a pod, and times out without a peer', async () => {
@@ -275,7 +281,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     });
   }
 
-  it("broadcasts rank 0's memory", async () => {
+  it("broadcasts rank 0's memory @sanitized", async () => {
     await connect(3);
     const arraysOf = (rank: number) => [1, 0, 70_001].map((length) => new Uint8Array(length).map((_, at) => at + rank));
     for (const arrays of await onAll((rank, at) => rank.call('broadcast', arraysOf(at))))
@@ -298,6 +304,13 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     await connect(2);
     await prepare(planOf(2));
     for (const counts of await onAll((rank) => rank.call('countWhileStalled'))) assert.deepEqual(counts, [2, 1, 2002]);
+  });
+
+  it('may clear the timing marks of collectives that are not enqueued yet @sanitized', async () => {
+    await connect(2);
+    await prepare(planOf(2));
+    await emulate({ delayMs: 20 });
+    await onAll((rank) => rank.call('clearMarksInFlight', 32));
   });
 
   it('fails on all peers if a rank is killed', async () => {
@@ -381,7 +394,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     });
   }
 
-  it('exits cleanly with a bucket in flight', async () => {
+  it('exits cleanly with a bucket in flight @sanitized', async () => {
     await connect(2);
     await prepare(planOf(2));
     await onAll((rank) => rank.call('countWhileStalled'));

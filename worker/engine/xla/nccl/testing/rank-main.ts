@@ -104,7 +104,16 @@ const commands = {
     access.read(gradients);
     allReduce.check();
   },
-  setEnvironment: (name: string, value: string) => void (process.env[name] = value),
+  /** Releases the timing events of collectives that the communicator's thread has yet to enqueue. */
+  clearMarksInFlight(launches: number) {
+    for (let launch = 0; launch < launches; launch++)
+      allReduce.start({ bucket: 0, first: 0, elements: 1 }, gradients, true);
+    client.clearMarks();
+    allReduce.join(0);
+    access.read(gradients);
+    allReduce.check();
+  },
+  setEnvironment: (variables: Record<string, string>) => void Object.assign(process.env, variables),
   broadcast(arrays: Uint8Array[]) {
     allReduce.broadcast(arrays);
     return arrays;

@@ -89,7 +89,8 @@ class Client {
     }
     Gpu().Add(compute_, [=, scratch = temp.get()] {
       Poison(scratch, kernel->temp_bytes);
-      kernel->Run(parameters, results);
+      if (Setting("EMULATED_GPU_COMPUTES", 1) == 1) return kernel->Run(parameters, results);
+      for (size_t at = 0; at < results.size(); at++) Zero(results[at], kernel->signature.results[at].bytes());
     });
 
     const Fence defined = Gpu().Record(compute_);

@@ -36,10 +36,6 @@ struct Event {
 
 inline auto& events = *new Handles<Event>("event");
 
-// What cuMemAlloc has returned.
-inline std::mutex allocations_mutex;
-inline auto& allocations = *new std::map<cuda::Pointer, DeviceMemory::Allocation>;
-
 inline char* AddressOf(cuda::Pointer pointer) { return reinterpret_cast<char*>(pointer); }
 
 // Other streams may run while a copy is incomplete.
@@ -149,25 +145,10 @@ int cuMemHostAlloc(void** made, size_t bytes, unsigned) {
   return *made = std::malloc(bytes), 0;
 }
 int cuMemFreeHost(void* memory) { return std::free(memory), 0; }
-int cuMemHostRegister_v2(void*, size_t, unsigned) { return 0; }
-int cuMemHostUnregister(void*) { return 0; }
 
 int cuMemGetInfo_v2(size_t* free_bytes, size_t* total_bytes) {
   if (!has_context) return kInvalidContext;
   return *free_bytes = Memory().FreeBytes(), *total_bytes = Memory().total_bytes, 0;
-}
-int cuMemAlloc_v2(cuda::Pointer* made, size_t bytes) {
-  if (!has_context) return kInvalidContext;
-  const DeviceMemory::Allocation allocation = Memory().Allocate(bytes, "cuMemAlloc");
-  if (allocation == nullptr) return kOutOfMemory;
-  const std::lock_guard lock(allocations_mutex);
-  *made = reinterpret_cast<cuda::Pointer>(allocation.get());
-  return allocations[*made] = allocation, 0;
-}
-int cuMemFree_v2(cuda::Pointer memory) {
-  const std::lock_guard lock(allocations_mutex);
-  if (allocations.erase(memory) == 0) Reject("cuMemFree got memory that is not allocated");
-  return 0;
 }
 
 }  // extern "C"

@@ -25,6 +25,8 @@ const variables = {
   communicatorMiB: 'EMULATED_NCCL_COMMUNICATOR_MIB',
   /** Of each kind of collective on a communicator, from its first use. By default 64. */
   connectionMiB: 'EMULATED_NCCL_CONNECTION_MIB',
+  /** With 0, all results are zero, so that a large job takes neither the time nor the memory of the host. */
+  computes: 'EMULATED_GPU_COMPUTES',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */
   ledger: 'EMULATED_GPU_LEDGER',
   /** Of each rank, unless all of a communicator set the same NCCL_HOSTID. No collective takes more than 0.1 s. */
@@ -46,7 +48,7 @@ export const emulatorVariables = (settings: EmulatorSettings): Record<string, st
     Object.entries(settings).map(([name, value]) => [variables[name as keyof EmulatorSettings], String(value)]),
   );
 
-/** The CPU plugin's options. XNNPACK would keep the first values of weights, and optimizing takes longer than it saves. */
+/** For the CPU plugin. XNNPACK would keep the first values of weights, and the other two shorten compilation. */
 const xlaFlags = [
   '--xla_cpu_use_xnnpack=false',
   '--xla_cpu_use_fusion_emitters=false',
@@ -54,15 +56,15 @@ const xlaFlags = [
 ].join(' ');
 
 /**
- * The variables with which a process that opens the device `gpu` gets an emulated GPU of its own. Compiles the emulator
- * unless it is cached, with the additional flags in HAYATE_TEST_EMULATOR_FLAGS.
+ * The variables with which a process that opens the device `gpu` gets an emulated GPU of its own. HAYATE_TEST_EMULATOR
+ * may name another build of the emulator.
  * @param directory receives the messages between ranks. The caller removes it.
  */
 export async function emulatedGpu(directory: string, settings: EmulatorSettings = {}): Promise<Record<string, string>> {
   const { plugin } = xlaPaths({ ...process.env, HAYATE_XLA_PLUGIN: '' }, 'cpu');
-  const library = await buildLibrary(process.env['HAYATE_TEST_EMULATOR_FLAGS']?.split(' ') ?? []);
+  const library = process.env['HAYATE_TEST_EMULATOR'] ?? (await buildEmulator());
   const kernels = path.join(
-    cacheDirectory(),
+    path.dirname(path.dirname(library)),
     `kernels-${fingerprintOf([plugin], [cpuFeatures(), xlaFlags]).slice(0, 16)}`,
   );
   await mkdir(kernels, { recursive: true });
@@ -82,9 +84,8 @@ export async function emulatedGpu(directory: string, settings: EmulatorSettings 
   };
 }
 
-const cacheDirectory = () => cacheRoot(process.env, 'emulated-gpu');
-
-async function buildLibrary(moreFlags: readonly string[]): Promise<string> {
+/** Returns the path of the library, which is cached by its sources and flags. */
+export async function buildEmulator(moreFlags: readonly string[] = []): Promise<string> {
   const headers = directoryOf(cacheRoot(process.env), headerWheels);
   const flags = ['-std=c++20', '-O1', '-Wall', '-fPIC', '-shared', '-pthread', '-Wl,-z,nodelete', ...moreFlags];
   const sources = [
@@ -95,7 +96,11 @@ async function buildLibrary(moreFlags: readonly string[]): Promise<string> {
   ];
   const hash = createHash('sha256').update(JSON.stringify([flags, path.basename(headers)]));
   for (const source of sources) hash.update(readFileSync(source));
-  const library = path.join(cacheDirectory(), `library-${hash.digest('hex').slice(0, 16)}`, 'libcuda.so.1');
+  const library = path.join(
+    cacheRoot(process.env, 'emulated-gpu'),
+    `library-${hash.digest('hex').slice(0, 16)}`,
+    'libcuda.so.1',
+  );
   if (existsSync(library)) return library;
 
   const includes = includeDirectories.flatMap((name) => ['-isystem', path.join(headers, name)]);
@@ -115,12 +120,12 @@ export interface LedgerEntry {
   pid: number;
   /** Negative if they were freed. */
   bytes: number;
-  /** 'context', 'pool', 'executable', 'cuMemAlloc', 'NCCL communicator', or for example 'NCCL all-gather'. */
+  /** 'context', 'pool', 'executable', 'NCCL communicator', or for example 'NCCL all-gather'. */
   owner: string;
 }
 
 export function readLedger(file: string): LedgerEntry[] {
-  const lines = readFileSync(file, 'utf8').trimEnd().split('\n');
+  const lines = readFileSync(file, 'utf8').match(/.+/g) ?? [];
   return lines
     .map((line) => line.split('\t'))
     .map(([pid, bytes, owner]) => ({ pid: Number(pid), bytes: Number(bytes), owner: owner! }));

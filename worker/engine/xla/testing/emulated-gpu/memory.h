@@ -29,6 +29,7 @@ class DeviceMemory {
   // Returns null if the GPU is full. `owner` is for the ledger.
   Allocation Allocate(size_t requested_bytes, const std::string& owner) {
     const size_t bytes = (requested_bytes + kPageBytes - 1) / kPageBytes * kPageBytes;
+    if (bytes == 0) return std::make_shared<char>();
     const std::lock_guard lock(mutex_);
     if (bytes > total_bytes - used_bytes_) return nullptr;
     char* const address = Map(nullptr, bytes, PROT_READ | PROT_WRITE, 0);
