@@ -28,4 +28,9 @@ describe('findingsOf', () => {
     const undefinedBehaviour = 'client.cc:40:12: runtime error: signed integer overflow';
     assert.deepEqual(findingsOf(`${overflow}\n\n${undefinedBehaviour}`).errors, [overflow, undefinedBehaviour]);
   });
+
+  it('reports a data race with both of its stacks', () => {
+    const race = `WARNING: ThreadSanitizer: data race\n  Write:\n    #0 ${upload}\n\n  Previous read:\n    #0 ${upload}`;
+    assert.deepEqual(findingsOf(`${race}\n\nSUMMARY: ThreadSanitizer: data race`).errors, [race]);
+  });
 });

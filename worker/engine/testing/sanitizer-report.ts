@@ -10,11 +10,14 @@ const addonFrame = /\bhayate::|\/xla\/addon\/[\w/-]+\.(cc|h):\d/;
 /** A stack frame in Node, which keeps some memory for every object that a worker thread has not released. */
 const nodes = /\/bin\/node\+0x|\bnapi_/;
 
-/** Reads the reports of AddressSanitizer, LeakSanitizer and UndefinedBehaviorSanitizer. */
+/** Reads the reports of AddressSanitizer, LeakSanitizer, UndefinedBehaviorSanitizer and ThreadSanitizer. */
 export function findingsOf(report: string): SanitizerFindings {
-  const paragraphs = report.split(/\n\s*\n/).map((text) => text.trim());
+  // The later stacks of a data race are indented, and stay with its first paragraph.
+  const paragraphs = report.split(/\n\s*\n(?! {2}\S)/).map((text) => text.trim());
   return {
-    errors: paragraphs.filter((text) => /ERROR: (?!LeakSanitizer)|runtime error: /.test(text)),
+    errors: paragraphs.filter((text) =>
+      /ERROR: (?!LeakSanitizer)|(WARNING|FATAL): ThreadSanitizer|runtime error: /.test(text),
+    ),
     leaks: paragraphs.filter((text) => /^(Direct|Indirect) leak of /.test(text) && isAddonLeak(text)),
   };
 }
