@@ -120,7 +120,8 @@ async function searchAndCompile(
 function keyOf({ request, traces, machine, target, search }: Planner): string {
   const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps } = request;
   const { settings } = target.compiler ?? {};
-  const options = { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, settings };
+  const hasPool = request.reservePool !== undefined;
+  const options = { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, settings, hasPool };
   const { signatures, optimizer, evaluation } = traces;
   const program = { signatures, optimizer, metrics: evaluation?.metrics };
   return createHash('sha256')
