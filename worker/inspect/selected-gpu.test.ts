@@ -19,6 +19,24 @@ function required(...terms: object[][]) {
 }
 
 describe('the GPU that a job selects', () => {
+  it('does not take a vGPU, a fraction or a replica for a whole GPU', () => {
+    const parts = [
+      { [product]: 'NVIDIA-L40S-12Q' },
+      { [product]: 'NVIDIA-H100', 'nvidia.com/gpu.memory': '20480' },
+      { [product]: 'NVIDIA-H100', 'nvidia.com/gpu.replicas': '4' },
+      { [`${karpenter}-gpu-name`]: 'l4', [`${karpenter}-family`]: 'g6f' },
+    ].map((nodeSelector) => select({ nodeSelector }));
+    assert.deepEqual(
+      parts.map(({ gib, isAssumed }) => [gib, isAssumed]),
+      [
+        [11, true],
+        [19, true],
+        [79, true],
+        [22, true],
+      ],
+    );
+  });
+
   const known: Record<string, Record<string, string>> = {
     [gke]: {
       'nvidia-tesla-a100': 'a100-40gb',

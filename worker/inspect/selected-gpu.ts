@@ -42,6 +42,12 @@ const machineTypes: Readonly<Record<string, RegExp>> = {
   gb200: /^a4x-highgpu|^p6e-gb200|^standard_nd\w+_gb200_v6$/,
 };
 
+/** The gigabytes of a MIG instance such as `1g.10gb`, or of a vGPU profile such as `L40S-12Q`. */
+const partPattern = /(?:(?<=\dg\.)|(?<=gpu\.product=.*-))(\d+)(?:gb|[QC]$)/;
+/** Time-slicing, and the fractional GPUs of EC2. */
+const sharedPattern =
+  /-SHARED$|^nvidia\.com\/.*\.shared$|sharing-strategy=(?!none)|gpu\.replicas=(?![01]$)|=gr?6f(\.|$)/;
+
 /** CUDA reports up to this much less than the memory in a label. */
 const labelMargin = 0.04;
 
@@ -69,14 +75,15 @@ export function selectedGpu(workers: Pick<TrainingJobSpec['workers'], 'resourceN
   const required = terms.flat().filter(({ operator }) => operator === 'In');
   const labels = required.flatMap(({ key, values }) => values.map((value) => `${key}=${value}`));
   const texts = [acceleratorOf(workers), ...labels];
-  const migBytes = Math.min(...texts.map((text) => 1e9 * Number(/\dg\.(\d+)gb/.exec(text)?.[1] ?? Infinity)));
-  const wholeBytes = models[0]?.memoryBytes ?? leastMemoryBytes(terms.flat()) ?? model.memoryBytes;
-  const memoryBytes = Math.min(migBytes, wholeBytes);
+  const partBytes = Math.min(...texts.map((text) => 1e9 * Number(partPattern.exec(text)?.[1] ?? Infinity)));
+  const isOfModel = models.length > 0 && terms.some((term) => term.every((each) => hasMemory(model, each)));
+  const wholeBytes = (isOfModel ? undefined : leastMemoryBytes(terms.flat())) ?? model.memoryBytes;
+  const memoryBytes = Math.min(partBytes, wholeBytes);
   if (memoryBytes !== model.memoryBytes) {
-    const source = memoryBytes === migBytes ? 'of the MIG instance' : 'that the labels require';
+    const source = memoryBytes === partBytes ? 'of the MIG instance or vGPU' : 'that the labels require';
     reasons.push(`the ${formatBytes(memoryBytes)} ${source}, at the speed of a whole ${model.name.toUpperCase()}`);
   }
-  if (texts.some((text) => /-SHARED$|^nvidia\.com\/.*\.shared$|sharing-strategy=(?!none)/.test(text)))
+  if (texts.some((text) => sharedPattern.test(text)))
     reasons.push('all the memory of a shared GPU; set memory.budget to the share of a rank');
 
   const gpu = { ...model, memoryBytes };
