@@ -324,7 +324,7 @@ export function isOfStartup(report: WorkerReport): boolean {
 }
 
 /** The plan with which a rank's engine ran out of memory before its first update. The peak may be an estimate. */
-const startupPlan = z.object({ device: z.string(), peakBytes: z.int().min(1) });
+const startupPlan = z.object({ device: z.string(), peakBytes: z.int().min(1), poolBytes: z.int().min(1).optional() });
 export type StartupPlan = z.output<typeof startupPlan>;
 
 /**

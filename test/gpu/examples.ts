@@ -10,7 +10,7 @@ import { fitsPool, requestsOf } from '../../worker/compile/budget/replay.ts';
 import { buildOptionsOf, type PlannedTraining, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, memoryOptionsOf, type PlanTarget } from '../../worker/compile/plan-target.ts';
 import { xlaSettings } from '../../worker/engine/choose-engine.ts';
-import { describeAccount, partsOf } from '../../worker/engine/device-memory.ts';
+import { describeAccount } from '../../worker/engine/device-memory.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type GpuModel, gpuModels } from '../../worker/engine/gpu-models.ts';
 import { formatBytes } from '../../worker/format.ts';
@@ -98,7 +98,8 @@ export function assertFitsItsPool(planned: PlannedTraining, target: PlanTarget):
   const liveBytes = plannedPeakBytes(planned);
   const replayed = `${formatBytes(liveBytes)} are live, and the replay needs ${formatBytes(smallestBytes)}`;
   const sizes = `${describeAccount(account)}; ${replayed}`;
-  assert.ok(partsOf(account).unused >= 0, sizes);
+  const { totalBytes, poolBytes, contextBytes, executablesBytes, communicatorsBytes } = account;
+  assert.ok(poolBytes + contextBytes + executablesBytes + communicatorsBytes <= totalBytes, sizes);
   assert.ok(smallestBytes >= liveBytes && smallestBytes <= 0.99 * account.poolBytes, sizes);
   return sizes;
 }

@@ -122,7 +122,8 @@ export async function explainRefusal(planner: Planner, best: Candidate, isEstima
     return `${problem}; ${sharedStorageAdvice}`;
   }
   const remedies = [...(await shardingRemedies(planner)), ...modelRemedies(planner, best)];
-  return describeRefusal({ smallest: best, budgetBytes, capacityBytes, isEstimate, remedies });
+  const isLimited = capacityBytes === planner.target.memory?.limitBytes;
+  return describeRefusal({ smallest: best, budgetBytes, capacityBytes, isLimited, isEstimate, remedies });
 }
 
 async function shardingRemedies(planner: Planner): Promise<Remedy[]> {

@@ -38,7 +38,7 @@ describe('memoryOptionsOf', () => {
     assert.throws(() => reserve(60, poolOf(51.5)), {
       code: 'outOfMemory',
       message:
-        /^the plan needs 60\.0 GiB, but only 51\.5 GiB of the GPU's 80\.0 GiB are free, .* pool of 45\.0 GiB; end/,
+        /^the plan needs 60\.0 GiB, but its pool has 45\.0 GiB: .* 80\.0 GiB, 51\.5 GiB were free, .* need 6\.50 GiB; end/,
     });
   });
 

@@ -1,5 +1,12 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
-import { capacityOf, defaultBudgetOf, type GpuMemory, poolBytesOf, type Ranks } from '../engine/device-memory.ts';
+import {
+  allowancesOf,
+  capacityOf,
+  defaultBudgetOf,
+  type GpuMemory,
+  poolBytesOf,
+  type Ranks,
+} from '../engine/device-memory.ts';
 import {
   type Compiler,
   computationOf,
@@ -46,18 +53,26 @@ export interface MemoryOptions {
   reservePool?: ((peakBytes: number) => number) | undefined;
 }
 
+/** A plan's predicted peak, and the pool that it got. */
+export interface PoolSizes {
+  peakBytes: number;
+  poolBytes: number;
+}
+
 /** XLA needs a little memory just to open the GPU. */
 const minPoolBytes = 64 * 2 ** 20;
 
 /**
  * Resolves `memory.budget`. There is no default on a CPU, and no budget exceeds the capacity of a GPU.
  * @param pool is reserved for the plan. Without it, the pool is only sized, as on a GPU that is otherwise free.
+ * @param onReserved is called even if the pool is too small
  */
 export function memoryOptionsOf(
   { budget }: { budget?: string | undefined },
   { memory }: PlanTarget,
   ranks: Ranks,
   pool?: MemoryPool,
+  onReserved?: (sizes: PoolSizes) => void,
 ): MemoryOptions {
   const requestedBytes = parseQuantity(budget);
   if (memory === undefined) return { budgetBytes: requestedBytes };
@@ -68,10 +83,15 @@ export function memoryOptionsOf(
     const plannedBytes = requestedBytes === undefined ? peakBytes : budgetBytes;
     const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityOf(memory, ranks, freeBytes)));
     const poolBytes = pool?.reserve(wantedBytes) ?? wantedBytes;
+    onReserved?.({ peakBytes, poolBytes });
     if (poolBytes >= peakBytes) return poolBytes;
-    const sizes = `only ${formatBytes(freeBytes!)} of the GPU's ${formatBytes(memory.totalBytes)} are free`;
-    const problem = `the plan needs ${formatBytes(peakBytes)}, but ${sizes}, which leaves a pool of ${formatBytes(poolBytes)}`;
-    throw new EngineError('outOfMemory', `${problem}; end the GPU's other processes, or set a lower memory.budget`);
+    const { executablesBytes, communicatorsBytes } = allowancesOf(memory, ranks);
+    throw new EngineError(
+      'outOfMemory',
+      `the plan needs ${formatBytes(peakBytes)}, but its pool has ${formatBytes(poolBytes)}: of the GPU's ` +
+        `${formatBytes(memory.totalBytes)}, ${formatBytes(freeBytes!)} were free, and executables and NCCL need ` +
+        `${formatBytes(executablesBytes + communicatorsBytes)}; end the GPU's other processes, or set a lower memory.budget`,
+    );
   };
   return { budgetBytes, reservePool };
 }

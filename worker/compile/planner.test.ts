@@ -112,7 +112,11 @@ describe('Planner', function () {
   it('does not suggest a budget that exceeds the GPU', async () => {
     await assert.rejects(
       plan({ budgetBytes: 2 ** 20 }, { ...gpu, memory: { totalBytes: 2 ** 36, limitBytes: 2 ** 21 } }),
-      /; a rank can allocate at most 2\.00 MiB, so use a larger GPU/,
+      /; a rank can allocate at most 2\.00 MiB, so raise HAYATE_GPU_MEMORY_LIMIT_MIB/,
+    );
+    await assert.rejects(
+      plan({ budgetBytes: 2 ** 20 }, { ...gpu, memory: { totalBytes: 2 ** 21 } }),
+      /; a rank can allocate at most 1\.79 MiB, so use a larger GPU/,
     );
   });
 

@@ -115,7 +115,8 @@ export function partsOf(account: MemoryAccount) {
     context: contextBytes,
     executables: executablesBytes,
     communicators: communicatorsBytes,
-    unused: totalBytes - poolBytes - contextBytes - executablesBytes - communicatorsBytes,
+    // XLA rounds a pool up.
+    unused: Math.max(0, totalBytes - poolBytes - contextBytes - executablesBytes - communicatorsBytes),
   };
 }
 

@@ -48,7 +48,7 @@ describe('StartupPlanTracker', () => {
     const tracker = new StartupPlanTracker('gpu');
     const peakBytes = () => tracker.attachTo(outOfMemory).startupPlan?.peakBytes;
     assert.equal(peakBytes(), undefined);
-    tracker.estimated(99.5);
+    tracker.reserved({ peakBytes: 99.5, poolBytes: 200 });
     assert.equal(peakBytes(), 100);
     tracker.built({ predictedPeakBytes: 90, gradientAccumulationSteps: 2 });
     for (const expected of [90, 90, 90, undefined]) {
@@ -59,7 +59,7 @@ describe('StartupPlanTracker', () => {
 
   it('ignores the JavaScript heap and the memory of a peer', () => {
     const tracker = new StartupPlanTracker('gpu');
-    tracker.estimated(100);
+    tracker.reserved({ peakBytes: 100, poolBytes: 200 });
     const heap = { ...outOfMemory, reason: 'HeapOutOfMemory' };
     const peer = terminationOf(new MembershipError('peerLost', 'rank 1 failed first (outOfMemory)', 1));
     for (const termination of [heap, peer]) assert.equal(tracker.attachTo(termination), termination);

@@ -81,6 +81,7 @@ export function mayBeSecondary(termination: Termination, rank: number): boolean 
 export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
+  #poolBytes: number | undefined;
   #stepsPerUpdate = 1;
   #steps = 0;
 
@@ -88,8 +89,9 @@ export class StartupPlanTracker {
     this.#device = device;
   }
 
-  estimated(peakBytes: number): void {
+  reserved({ peakBytes, poolBytes }: { peakBytes: number; poolBytes: number }): void {
     this.#peakBytes = peakBytes;
+    this.#poolBytes = poolBytes;
   }
 
   built(summary: { predictedPeakBytes: number; gradientAccumulationSteps: number }): void {
@@ -106,7 +108,8 @@ export class StartupPlanTracker {
     // The first update overlaps with the step after it, so only that step has run all of the plan.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
-    return { ...termination, startupPlan: { device: this.#device, peakBytes: Math.ceil(this.#peakBytes) } };
+    const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };
+    return { ...termination, startupPlan: { device: this.#device, ...sizes } };
   }
 }
 

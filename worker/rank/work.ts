@@ -333,8 +333,8 @@ class Attempt {
       case 'pretrained':
         this.#pretrained.prefetch(report).catch(this.#failure.fail);
         return void this.#earlyLoad.start(report.source.name).catch(this.#failure.fail);
-      case 'reserving':
-        return this.#startupPlan.estimated(report.peakBytes);
+      case 'reserved':
+        return this.#startupPlan.reserved(report);
       case 'layout':
         return this.#earlyLoad.propose(report.layout);
       case 'completions':

@@ -46,6 +46,12 @@ const messageOf = ({ status }: SimulatedCluster, type: 'MemoryBudgetLowered' | '
   conditionOf(status, type)!.message;
 
 describe('a job that runs out of device memory at startup', () => {
+  it('goes straight to a budget within the pool that a crowded GPU has left', () => {
+    const cluster = jobWith();
+    runOutOfMemory(cluster, 0, { startupPlan: { device: 'gpu', peakBytes: 60 * gib, poolBytes: 20 * gib } });
+    assert.equal(budgetOf(cluster), '19Gi');
+  });
+
   it('recreates all pods with a budget below its plan, twice, without counting a restart', () => {
     const cluster = jobWith();
     runOutOfMemory(cluster, 60 * gib);

@@ -10,7 +10,7 @@ import type { Termination } from '../restart.ts';
 const maxRetries = 2;
 /** Budgets are shares of the failed plan, not of its budget: the plan may have been far below that. */
 const retryShare = 0.85;
-/** After no plan fitted {@link retryShare}. */
+/** Of a pool that other processes have left too small, or of the plan after none fitted {@link retryShare}. */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
@@ -30,8 +30,8 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
   const tried = retriesOf(job, status);
   const current = tried.find(isFeasible);
   const mayRetry = tried.length < maxRetries;
-  const retry = (planBytes: number, share: number, message: string, earlier: readonly MemoryRetry[]) => {
-    const sizes = { planBytes, budget: quantityOf(share * planBytes) };
+  const retry = (planBytes: number, budgetBytes: number, message: string, earlier: readonly MemoryRetry[]) => {
+    const sizes = { planBytes, budget: quantityOf(budgetBytes) };
     return [{ attempt, specHash: specHashOf(job), ...sizes, message }, ...earlier].slice(0, maxMemoryRetryEntries);
   };
 
@@ -40,7 +40,9 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
     const message = `${current.message}; no plan fits the lowered budget of ${current.budget}`;
     const original: Termination = { ...pod, class: 'outOfMemory', reason: 'OutOfMemory', message };
     const marked = memoryRetries.map((each) => (each === current ? { ...each, isInfeasible: true } : each));
-    const retries = mayRetry ? retry(current.planBytes, cautiousShare, current.message, marked) : marked;
+    const retries = mayRetry
+      ? retry(current.planBytes, cautiousShare * current.planBytes, current.message, marked)
+      : marked;
     return { termination: original, retries, isRetry: mayRetry };
   }
 
@@ -54,7 +56,8 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
   }
   // A worker also compiles a plan whose estimate exceeds the budget, if it has no smaller one.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
-  return { termination, retries: retry(planBytes, retryShare, message.slice(0, 768), memoryRetries), isRetry: true };
+  const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
+  return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
 }
 
 /** Gives a job, at its current size, the budget of its latest retry. */

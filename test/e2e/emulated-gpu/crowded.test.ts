@@ -13,8 +13,9 @@ describe('a worker whose GPU is mostly held by other processes', function () {
     const [only] = rig.start(await rig.onGpus(job, { memoryMiB: 81_920, othersMiB: 79_000 }));
     const { code, termination } = await only!.ended;
     assert.equal(code, 12, only!.output);
-    assert.match(termination?.message ?? '', /^the plan needs .* are free/);
+    assert.match(termination?.message ?? '', /^the plan needs .* were free/);
     assert.equal(termination?.startupPlan?.device, 'gpu');
     assert.ok(termination.startupPlan.peakBytes > 2 ** 31);
+    assert.ok(termination.startupPlan.poolBytes! < 2 ** 30);
   });
 });

@@ -49,6 +49,8 @@ export interface Refusal {
   budgetBytes: number;
   /** The largest budget that a GPU allows, or infinity. */
   capacityBytes: number;
+  /** Whether HAYATE_GPU_MEMORY_LIMIT_MIB sets that. */
+  isLimited?: boolean;
   isEstimate: boolean;
   remedies: readonly Remedy[];
 }
@@ -57,13 +59,15 @@ export interface Refusal {
 const minPartialSaving = 0.1;
 
 /** Names the remedies that can make the job fit, and no others. */
-export function describeRefusal({ smallest, budgetBytes, capacityBytes, isEstimate, remedies }: Refusal): string {
+export function describeRefusal(refusal: Refusal): string {
+  const { smallest, budgetBytes, capacityBytes, isLimited, isEstimate, remedies } = refusal;
   const { deviceBytes, residentBytes } = smallest;
   const quantity =
     deviceBytes < 2 ** 24 ? `${Math.ceil(deviceBytes / 2 ** 10)}Ki` : `${Math.ceil(deviceBytes / 2 ** 20)}Mi`;
+  const larger = isLimited ? 'raise HAYATE_GPU_MEMORY_LIMIT_MIB' : 'use a larger GPU';
   const moreMemory =
     deviceBytes > capacityBytes
-      ? `a rank can allocate at most ${formatBytes(capacityBytes)}, so use a larger GPU`
+      ? `a rank can allocate at most ${formatBytes(capacityBytes)}, so ${larger}`
       : 'raise memory.budget';
 
   const missingBytes = deviceBytes - budgetBytes;

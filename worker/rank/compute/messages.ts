@@ -3,6 +3,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { LinkConstants } from '../../communication/types.ts';
+import type { PoolSizes } from '../../compile/plan-target.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { AllReduceWatchdog, CompileProgress, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
@@ -86,8 +87,8 @@ export type FromCompute =
   | { kind: 'snapshotProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   | PretrainedWeights
-  /** Sent before a GPU's pool is reserved for a plan with this estimated peak, which may already fail. */
-  | { kind: 'reserving'; peakBytes: number }
+  /** Sent before a plan for a GPU compiles, also if its pool is too small. */
+  | ({ kind: 'reserved' } & PoolSizes)
   /** Sent before a plan compiles. Another may follow if it does not fit. */
   | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild

@@ -20,7 +20,7 @@ import {
   type TracedTraining,
 } from '../../compile/build.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
-import { memoryOptionsOf, targetOf } from '../../compile/plan-target.ts';
+import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -176,19 +176,13 @@ class Compute {
     let estimatedPlans = 0;
     const ranks = { worldSize, ranksPerPod: config.processesPerWorker };
     const pool = opened.engine.compiler?.pool;
-    const { budgetBytes, reservePool } = memoryOptionsOf(memory, targetOf(opened.engine), ranks, pool);
+    const onReserved = (sizes: PoolSizes) => this.#post({ kind: 'reserved', ...sizes });
     const compiled = await buildTraining({
       ...opened,
       ...(data && { data }),
       parameters,
       ...buildOptionsOf(config, ranks),
-      budgetBytes,
-      reservePool:
-        reservePool &&
-        ((peakBytes) => {
-          this.#post({ kind: 'reserving', peakBytes });
-          return reservePool(peakBytes);
-        }),
+      ...memoryOptionsOf(memory, targetOf(opened.engine), ranks, pool, onReserved),
       rank: config.rank,
       onTraced: (traced) => {
         this.#traced = traced;

@@ -130,17 +130,18 @@ export function multipleGpusMessage(count: number): string {
 const oneGpuAdvice =
   'set CUDA_VISIBLE_DEVICES=0, or another GPU index (jobs that request nvidia.com/gpu get one GPU per worker)';
 
-/** Parses HAYATE_GPU_MEMORY_LIMIT_MIB. Returns undefined if there is no limit. */
+/** Parses HAYATE_GPU_MEMORY_LIMIT_MIB. Returns undefined if there is no limit, and NaN if it is not a number. */
 export function gpuMemoryLimitMib(env: NodeJS.ProcessEnv): number | undefined {
-  const limitMib = Number(env['HAYATE_GPU_MEMORY_LIMIT_MIB']);
-  return limitMib > 0 ? limitMib : undefined;
+  const limitMib = Number(env['HAYATE_GPU_MEMORY_LIMIT_MIB'] ?? 0);
+  return limitMib <= 0 ? undefined : limitMib;
 }
 
-/** Returns an error message if the limit exceeds the GPU's memory. */
+/** Returns an error message if the limit is malformed, or exceeds the GPU's memory. */
 export function limitProblem(
   limitMib: number | undefined,
   gpu: { name: string; memoryMiB: number },
 ): string | undefined {
   if (limitMib === undefined || limitMib <= gpu.memoryMiB) return undefined;
+  if (Number.isNaN(limitMib)) return 'HAYATE_GPU_MEMORY_LIMIT_MIB must be a number without a unit, such as 8192';
   return `HAYATE_GPU_MEMORY_LIMIT_MIB is ${limitMib} and the ${gpu.name} has ${gpu.memoryMiB} MiB; set a smaller limit or none`;
 }

@@ -1,7 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
 import { elementBytes, type TensorType } from '../../computation.ts';
-import type { GpuMemory } from '../../device-memory.ts';
 import { type DeviceMemory, EngineError, type MemoryPool, type Transfer } from '../../engine.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import type { LoadedPlugin } from '../../install/xla/load.ts';
@@ -10,7 +9,7 @@ import { attempt } from './errors.ts';
 
 export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'> {
   /** Undefined for the CPU. */
-  memory?: GpuMemory;
+  memory?: Omit<MemoryPool, 'reserve'>;
   /** @param poolBytes the size of a GPU's pool, if it is to be fixed */
   open: (poolBytes?: number) => NativeClient;
 }
@@ -47,8 +46,7 @@ export class AddonClient implements PjrtClient {
     this.fingerprint = device.fingerprint;
     this.#open = device.open;
     this.pool = device.memory && {
-      gpu: device.memory,
-      freeBytes: () => this.#freeBytes(),
+      ...device.memory,
       reserve: (bytes) => {
         this.#native ??= device.open(bytes);
         return this.memory()!.reserved;
@@ -181,15 +179,11 @@ export class AddonClient implements PjrtClient {
   }
 
   memory(): DeviceMemory | undefined {
-    if (this.platform !== 'cuda') return undefined;
+    if (this.pool === undefined) return undefined;
     const statistics = attempt('reading memory statistics', () => this.native.memory());
     const nowMs = performance.now();
-    if (nowMs - this.#free.readMs > freeMemoryIntervalMs) this.#free = { bytes: this.#freeBytes(), readMs: nowMs };
+    if (nowMs - this.#free.readMs > freeMemoryIntervalMs) this.#free = { bytes: this.pool.freeBytes(), readMs: nowMs };
     return { ...statistics, free: this.#free.bytes };
-  }
-
-  #freeBytes(): number {
-    return attempt('opening the GPU', () => this.plugin.addon.gpuFreeBytes());
   }
 
   resetPeak(): void {

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import { xlaFlags } from '../../install/xla/load.ts';
 import { inspectGpu } from './gpu.ts';
 
@@ -9,6 +10,11 @@ describe('inspectGpu', () => {
   it('rejects a memory limit above the memory of the GPU', () => {
     assert.deepEqual(inspectGpu(driver, 10_000), gpu);
     assert.throws(() => inspectGpu(driver, 40_001), /is 40001 and the NVIDIA A100 has 40000 MiB/);
+  });
+
+  it('rejects a memory limit with a unit', () => {
+    const limitMib = gpuMemoryLimitMib({ HAYATE_GPU_MEMORY_LIMIT_MIB: '512Mi' });
+    assert.throws(() => inspectGpu(driver, limitMib), /must be a number without a unit/);
   });
 
   for (const [problem, change, message] of [

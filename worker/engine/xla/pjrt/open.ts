@@ -29,8 +29,10 @@ function usingGpu<T>(body: () => T): T {
   try {
     return body();
   } catch (cause) {
-    const error = engineErrorOf('opening the GPU', cause);
-    if (error.code === 'outOfMemory') throw error;
+    if (engineErrorOf('opening the GPU', cause).code === 'outOfMemory') {
+      const message = 'the GPU has too little free memory even to be opened; end its other processes (see nvidia-smi)';
+      throw new EngineError('outOfMemory', message, { cause });
+    }
     const problem = `the GPU cannot be used: ${(cause as Error).message}`;
     throw new EngineError('engineMissing', `${problem} (see npx hayate doctor)`, { cause });
   }
@@ -59,7 +61,15 @@ function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
     // XLA takes the fraction as a float32, whose rounding must not make the pool too small.
     return usingGpu(() => openPool(plugin, (poolMib + 1) / memoryMiB, fixedBytes !== undefined));
   };
-  return new AddonClient(plugin, { platform: 'cuda', deviceName, computeCapability, fingerprint, memory, open });
+  const freeBytes = () => usingGpu(() => addon.gpuFreeBytes());
+  return new AddonClient(plugin, {
+    platform: 'cuda',
+    deviceName,
+    computeCapability,
+    fingerprint,
+    memory: { gpu: memory, freeBytes },
+    open,
+  });
 }
 
 function openPool({ addon, file }: LoadedPlugin, memoryFraction: number, isFixed: boolean): NativeClient {
