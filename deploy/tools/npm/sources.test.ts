@@ -23,6 +23,11 @@ describe('A source file in the package', () => {
     assert.match(packed(text).text, /^ \nconst a\s{1,5}= '\/\/ {3}b';$/);
   });
 
+  it('has no indentation, except in template literals', () => {
+    const text = "if ('疾風😀') {\n  a(`\n  b`);\n  c();\n}";
+    assert.equal(packed(text).text, "if ('疾風😀') {\na(`\n  b`);\nc();\n}");
+  });
+
   it('rewrites source paths in imports, threads and processes', () => {
     for (const [written, expected] of [
       [`import { a } from '../main.ts';`, `import { a } from '../main.js';`],

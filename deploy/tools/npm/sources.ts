@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path/posix';
-import { parseSync } from 'oxc-parser';
+import { parseSync, Visitor } from 'oxc-parser';
 
 /** Directories of the @hayate/* workspaces, which are not published separately. */
 const workspaces: Readonly<Record<string, string>> = {
@@ -22,7 +22,7 @@ const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
  * @param file relative to the repository root, like `sources`
  */
 export function forPackage(file: string, text: string, sources: ReadonlySet<string>): { file: string; text: string } {
-  const plain = /(?<!\.d)\.ts$/.test(file) ? toJavaScript(text) : text;
+  const plain = /(?<!\.d)\.ts$/.test(file) ? withoutIndentation(toJavaScript(text)) : text;
   const folder = path.dirname(file);
   return {
     file: asScript(file),
@@ -50,6 +50,14 @@ function toJavaScript(source: string): string {
     );
   assert.equal(blanked.length, source.length);
   return blanked.replaceAll(/ {2,}/g, (spaces, at: number) => (source.startsWith(spaces, at) ? spaces : ' '));
+}
+
+/** Indentation takes 2 % of the package. That of a template literal is part of its value. */
+function withoutIndentation(code: string): string {
+  const templates: { start: number; end: number }[] = [];
+  new Visitor({ TemplateLiteral: (node) => void templates.push(node) }).visit(parseSync('module.mjs', code).program);
+  const isInTemplate = (at: number) => templates.some(({ start, end }) => start < at && at < end);
+  return code.replaceAll(/^ +(?=\S)/gm, (spaces, at: number) => (isInTemplate(at) ? spaces : ''));
 }
 
 const asScript = (file: string) => file.replace(/(?<!\.d)\.ts$/, '.js');
