@@ -132,6 +132,8 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#attempt(() => {
       this.#native.allocate(broadcastBufferBytes);
       for (const array of arrays) this.#native.broadcast(array);
+      // The plan does not count this buffer, so it must be gone before the weights are uploaded.
+      this.#native.allocate(0);
     });
   }
 

@@ -116,6 +116,7 @@ const commands = {
   setEnvironment: (variables: Record<string, string>) => void Object.assign(process.env, variables),
   broadcast(arrays: Uint8Array[]) {
     allReduce.broadcast(arrays);
+    assert.ok(client.memory()!.inUse < 2 ** 24, 'the pool still holds the buffer of the broadcast');
     return arrays;
   },
   close: () => allReduce.close(),
