@@ -178,7 +178,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
   it("refuses README's 8B job for a single L4, with advice @long", async () => {
     await assert.rejects(plan(withPlugin, '--gpu l4', ...oneGpu), {
       code: 2,
-      stderr: /weights and optimizer state take 122 GiB; a rank can allocate at most 20.4 GiB, so use a larger GPU/,
+      stderr: /weights and optimizer state take 122 GiB; a rank can allocate at most 20.3 GiB, so use a larger GPU/,
     });
   });
 
