@@ -75,10 +75,16 @@ describe('the SmolLM2 example', function () {
     const { base_model_name_or_path: base, revision } = JSON.parse(read('smollm2/adapter_config.json'));
     assert.deepEqual([base, revision], ['test/SmolLM2-135M', commit]);
 
+    const adapter = ['export', 'smollm2', '--format', 'huggingface', '--overwrite'];
+    const adapterOnly = await hayate(...adapter, '--base-model', tinyModel);
+    assert.match(adapterOnly.stderr, /warning: --base-model was not used, .*; use --merge/);
+
     const merge = ['export', 'smollm2', '--merge', '--overwrite'];
     await assert.rejects(hayate(...merge), { stderr: /frozen weights are in test\/SmolLM2-135M, .* --base-model/s });
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), files);
-    assert.match((await hayate(...merge, '--base-model', tinyModel)).stdout, /merged model after/);
+    const withCopy = await hayate(...merge, '--base-model', tinyModel);
+    assert.match(withCopy.stdout, /merged model after/);
+    assert.doesNotMatch(withCopy.stderr, /--base-model was not used/);
     const merged = ['README.md', 'config.json', 'index.html', 'model.safetensors', 'tokenizer.json'];
     assert.deepEqual(readdirSync(path.join(directory, 'smollm2')), merged);
   });

@@ -66,8 +66,18 @@ export async function exportModels(
     });
     const exported = describeExport(model, request) ?? count(model.layers.weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
+    const reason = whyBaseIsUnused(model, request);
+    if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
   }
   return 0;
+}
+
+/** Undefined if `--base-model` is absent, or if the export reads it. */
+function whyBaseIsUnused(model: Model['model'], request: CommandOf<'export'>): string | undefined {
+  if (request.baseModel === undefined) return undefined;
+  if (model.base === undefined) return 'the checkpoint has all its weights';
+  const isAdapter = describeExport(model, request) === 'LoRA adapter';
+  return isAdapter ? 'only the adapter was exported; use --merge to export the whole model' : undefined;
 }
 
 function baseLocation(folder: string | undefined, { cwd }: Terminal) {
