@@ -206,6 +206,7 @@ export type ConditionType =
   | 'DataPrepared'
   | 'InitialWeightsMatched'
   | 'MemoryBudgetLowered'
+  | 'NodeLost'
   | 'Reconciling'
   | 'ReducedSize'
   | 'Running'

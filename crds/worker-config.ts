@@ -224,6 +224,10 @@ const transfer = z.object({
 });
 export type Transfer = z.output<typeof transfer>;
 
+/** The `ip:port` of the control services that have answered a worker's calls, and of those that have not. */
+const reachedPeers = z.object({ reached: z.array(z.string()), unreached: z.array(z.string()) });
+export type Reachability = z.output<typeof reachedPeers>;
+
 /** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
@@ -270,6 +274,8 @@ export const workerReport = z.object({
   warnings: reportedWarnings.optional(),
   /** Set while the worker waits for the replacement of this rank. All workers serve /status during that time. */
   lostPeer: z.object({ rank: z.int32(), message: z.string() }).optional(),
+  /** Set by any worker before it trains, while some of the peers that it calls do not answer. */
+  reachability: reachedPeers.optional(),
   /** See `limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
@@ -319,8 +325,10 @@ export function describeTransfer({ kind, isVerifying }: Transfer): string {
 
 /** Whether rank 0 is not training, so that its step means nothing. */
 export function isOfStartup(report: WorkerReport): boolean {
-  const { compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer } = report;
-  return (compilation ?? tokenizedRows ?? estimatedPlans ?? download ?? loading ?? lostPeer) !== undefined;
+  const { compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability } = report;
+  return [compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability].some(
+    (sign) => sign !== undefined,
+  );
 }
 
 /** The plan with which a rank's engine ran out of memory before its first update. The peak may be an estimate. */

@@ -8,7 +8,9 @@ import {
   type Node,
   networkPolicyResource,
   nodeResource,
+  type PersistentVolume,
   type Pod,
+  persistentVolumeResource,
   podResource,
   type Service,
   serviceResource,
@@ -32,6 +34,7 @@ import { lossOf } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
+import { claimKeyOf } from './trainingjob/placement/volumes.ts';
 import { wakeHolders, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
@@ -78,7 +81,7 @@ export function jobController(options: ControllerOptions): Controller {
   const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
   const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...owned });
   const reflectors = [jobs, pods, services, policies];
-  const { gangs, kueue, nodes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
+  const { gangs, kueue, nodes, volumes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
   /** A blocked job is retried repeatedly, but the reason is logged only once. */
@@ -98,7 +101,14 @@ export function jobController(options: ControllerOptions): Controller {
     concurrency,
     observer: metrics.observer(name, failed),
     reconcile: unlessForeign(options, {
-      caches: { jobs: jobs.store, pods: pods.store, services: services.store, networkPolicies: policies.store, nodes },
+      caches: {
+        jobs: jobs.store,
+        pods: pods.store,
+        services: services.store,
+        networkPolicies: policies.store,
+        nodes,
+        volumes,
+      },
       reports,
       api: client,
       events: new EventRecorder({
@@ -209,7 +219,20 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     else wakeHolders(jobs, { add: requeue });
     for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
   });
-  return { apis, gangs, kueue, nodes };
+  const volumes = watch<PersistentVolume>(
+    persistentVolumeResource,
+    { trim: trimVolume, indexOf: claimKeyOf },
+    () => {},
+  );
+  return { apis, gangs, kueue, nodes, volumes };
+}
+
+function trimVolume({ metadata: { name, uid = '', resourceVersion = '' }, spec }: PersistentVolume): PersistentVolume {
+  const { claimRef, nodeAffinity } = spec ?? {};
+  return {
+    metadata: { name, uid, resourceVersion },
+    spec: { ...(claimRef && { claimRef }), ...(nodeAffinity && { nodeAffinity }) },
+  };
 }
 
 /** Keeps only what decides whether a node is up and a pod fits. Its list of images alone can take tens of kilobytes. */

@@ -100,7 +100,13 @@ export const schedulingPermissions = {
     { ...inKueue, ...readOnly, resource: 'resourceflavors', purpose: 'run workers on the nodes that Kueue assigned' },
     { ...inKueue, ...readOnly, resource: 'workloadpriorityclasses', purpose: 'set the priority of a Workload' },
     { group: 'scheduling.k8s.io', ...readOnly, resource: 'priorityclasses', purpose: 'set the priority of a Workload' },
-    { group: '', ...readOnly, resource: 'nodes', purpose: 'tell whether two jobs compete for the same nodes' },
+    {
+      group: '',
+      ...readOnly,
+      resource: 'nodes',
+      purpose: 'notice lost nodes, and tell whether two jobs compete for the same nodes',
+    },
+    { group: '', ...readOnly, resource: 'persistentvolumes', purpose: 'tell whether a volume was lost with its nodes' },
   ],
   native: [
     {

@@ -1,8 +1,16 @@
-import type { V1Container, V1NodeSpec, V1PodSpec, V1ServiceSpec, V1Volume } from '@kubernetes/client-node';
+import type {
+  V1Container,
+  V1NodeSpec,
+  V1PersistentVolumeSpec,
+  V1PodSpec,
+  V1ServiceSpec,
+  V1Volume,
+} from '@kubernetes/client-node';
 import type { KubeObject, Resource } from './object.ts';
 
 export const podResource: Resource = { group: '', version: 'v1', plural: 'pods' };
 export const nodeResource: Resource = { group: '', version: 'v1', plural: 'nodes' };
+export const persistentVolumeResource: Resource = { group: '', version: 'v1', plural: 'persistentvolumes' };
 export const serviceResource: Resource = { group: '', version: 'v1', plural: 'services' };
 export const secretResource: Resource = { group: '', version: 'v1', plural: 'secrets' };
 export const networkPolicyResource: Resource = { group: 'networking.k8s.io', version: 'v1', plural: 'networkpolicies' };
@@ -69,6 +77,10 @@ export interface Node extends KubeObject {
       | { type: string; status: string; message?: string | undefined; lastTransitionTime?: string | undefined }[]
       | undefined;
   };
+}
+
+export interface PersistentVolume extends KubeObject {
+  spec?: Pick<Plain<V1PersistentVolumeSpec>, 'claimRef' | 'nodeAffinity'> | undefined;
 }
 
 export interface Service extends KubeObject {

@@ -33,7 +33,8 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const issuer = new CredentialsIssuer(api);
   const inTurn = takingTurns();
   return async (key, signal) => {
-    const observed = observe(key, caches, reports.latest(key), clock.nowMs(), delays.of(key), reports.success(key));
+    const heard = { report: reports.latest(key), poll: reports.poll(key), success: reports.success(key) };
+    const observed = observe(key, caches, heard, clock.nowMs(), delays.of(key));
     const orphans = caches.pods
       .indexed(key)
       .filter((pod) => !observed || controllerOf(pod)?.uid !== observed.identity.uid);

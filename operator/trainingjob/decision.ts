@@ -31,16 +31,14 @@ export type Action =
   | { kind: 'deleteWorkload'; name: string; uid: string }
   | { kind: 'deleteJob'; name: string; uid: string };
 
-/** Where rank 0 of the running attempt reports its progress. */
+/** Where the workers of the running attempt report. */
 export interface ReportSource {
   uid: string;
   attempt: number;
-  address: string;
-  port: number;
-  /** Rank 0 has not read its checkpoint and reports step 0, so only compilation progress is accepted. */
+  /** Rank 0, and then a few others, which are asked only while it does not report that it trains. */
+  workers: { pod: string; address: string; port: number }[];
+  /** Rank 0 has not read its checkpoint and reports step 0, so only the progress of its start is accepted. */
   isStarting?: boolean;
-  /** Another worker, which can report the loss of rank 0. */
-  fallback?: { address: string; port: number };
 }
 
 /** Requests the Secret for an attempt that is about to start. */

@@ -154,12 +154,17 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  [/untolerated taint/, 'add a toleration for the taint to workers.template, if the job may run there'],
+  // Some nodes suit the pod, so the taints and labels of the other node pools do not matter.
+  [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
+  // Kubernetes itself taints nodes that are down, and pods must not tolerate that.
+  [
+    /untolerated taint(?! \{node\.(cloudprovider\.)?kubernetes\.io\/)/,
+    'add a toleration for the taint to workers.template, if the job may run there',
+  ],
   [/node affinity\/selector/, 'correct nodeSelector or affinity in workers.template, or label the nodes'],
 ];
 
-function volumeAdvice(pod: Pod | undefined): string {
-  const claims = (pod?.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
+export function volumeAdvice(claims: readonly string[]): string {
   const volume = claims.length === 0 ? 'its volume' : `the volume of PersistentVolumeClaim ${claims.join(' or ')}`;
   return `the nodes that are left cannot reach ${volume}: wait for nodes in its zone, or use storage that all nodes reach, such as S3`;
 }
@@ -167,6 +172,9 @@ function volumeAdvice(pod: Pod | undefined): string {
 /** Appends advice to a Kubernetes message, if any applies. `pod` is the pod that the message is about. */
 export function withAdvice(message: string, pod?: Pod): string {
   // A volume confines the pod to some nodes, so advice on the taints or labels of the others would mislead.
-  const advice = volumeElsewhere.test(message) ? volumeAdvice(pod) : known.find(([words]) => words.test(message))?.[1];
+  const claims = (pod?.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
+  const advice = volumeElsewhere.test(message)
+    ? volumeAdvice(claims)
+    : known.find(([words]) => words.test(message))?.[1];
   return advice === undefined ? message : `${message.replace(/[.\s]+$/, '')}; ${advice}`;
 }

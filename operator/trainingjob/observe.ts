@@ -18,16 +18,18 @@ import {
   type WorkerReport,
   weightMismatchPrefix,
 } from '@hayate/crds/worker-config.ts';
-import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
+import type { NetworkPolicy, Node, PersistentVolume, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
-import { Delays, type TimeLeft } from './delays.ts';
+import { isTrue } from './conditions.ts';
+import type { TimeLeft } from './delays.ts';
 import { isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
 import { withLoweredBudget } from './failure/memory-retries.ts';
+import { type Poll, seemsToTrain, type Testimony } from './failure/testimony.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
@@ -75,6 +77,8 @@ export interface Observed {
   podsOf: (other: StoredJob) => Pod[];
   /** Undefined if the operator may not list them. */
   nodes: Cache<Node> | undefined;
+  /** Empty or undefined if the operator may not list them. Indexed by `claimKeyOf`. */
+  volumes: Cache<PersistentVolume> | undefined;
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
   report: Reported | undefined;
@@ -82,8 +86,8 @@ export interface Observed {
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
-  /** Set instead of `report` while the workers wait for a replacement. */
-  lostPeer: (NonNullable<WorkerReport['lostPeer']> & { attempt: number }) | undefined;
+  /** Of the workers that the operator has asked in this attempt. */
+  testimonies: readonly Testimony[];
   /** The attempt that created the last pod of rank 0 that was seen to succeed, even if it is gone by now. */
   succeededAttempt?: number | undefined;
   nowMs: number;
@@ -96,21 +100,25 @@ export interface Caches {
   /** Indexed by the key of the controlling job. */
   pods: Cache<Pod>;
   nodes?: OptionalCache<Node> | undefined;
+  volumes?: OptionalCache<PersistentVolume> | undefined;
   services: Cache<Service>;
   networkPolicies: Cache<NetworkPolicy>;
 }
 
-/**
- * Reads a job's state from the caches. Returns undefined if the job was deleted or another controller manages it. The
- * default `timeLeft` is stateless.
- */
+/** What the operator has heard from a job's workers, and keeps only in memory. See status/progress.ts. */
+export interface Heard {
+  report?: WorkerReport | undefined;
+  poll?: Poll | undefined;
+  success?: { uid: string; attempt: number } | undefined;
+}
+
+/** Reads a job's state from the caches. Returns undefined if the job was deleted or another controller manages it. */
 export function observe(
   key: string,
   caches: Caches,
-  report: WorkerReport | undefined,
+  { report, poll, success }: Heard,
   nowMs: number,
-  timeLeft: TimeLeft = new Delays({ nowMs: () => nowMs, monotonicMs: () => nowMs }).of(key),
-  success?: { uid: string; attempt: number },
+  timeLeft: TimeLeft,
 ): Observed | undefined {
   const stored = caches.jobs.get(key);
   if (stored === undefined || isManagedExternally(stored.spec)) return undefined;
@@ -127,11 +135,14 @@ export function observe(
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
   const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
   const written = trainingJobStatus.safeParse(stored.status ?? {});
+  const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
+  const testimonies = isPollCurrent ? poll.testimonies : [];
+  const isTraining = isTrue(written.data ?? {}, 'Running') && seemsToTrain(testimonies);
   // Sort by name so that plans are deterministic.
   const owned = caches.pods
     .indexed(key)
     .filter(isOwned)
-    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}))
+    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, isTraining && !isStandby(pod)))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const pods = owned.filter((pod) => !isStandby(pod));
   const service = caches.services.get(key);
@@ -155,10 +166,11 @@ export function observe(
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),
     nodes,
+    volumes: caches.volumes?.store,
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,
-    lostPeer: own?.lostPeer && { ...own.lostPeer, attempt: own.job.attempt },
+    testimonies,
     preparation: own && preparationIn(own),
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     succeededAttempt: success?.uid === uid ? success.attempt : undefined,

@@ -49,9 +49,7 @@ function inject(cluster: SimulatedCluster, what: Step): void {
     return void cluster.reconcileOnce();
   }
   if (what.kind === 'lose') {
-    const job = { uid: 'job-1', attempt: cluster.status.attempt ?? 0 };
-    cluster.report = { job, step: 1, totalSteps: 3, engine: 'wasm', lostPeer: { rank: what.pod, message: 'silent' } };
-    return;
+    return cluster.testify({ pod: cluster.podNames[0] ?? '', lostPeer: { rank: what.pod, message: 'silent' } });
   }
   if (what.kind === 'suspend') return cluster.edit({ suspend: what.value });
   const name = cluster.podNames[what.pod % Math.max(1, cluster.podNames.length)];

@@ -136,13 +136,13 @@ describe('planJob: progress', () => {
   it('polls rank 0 of the running attempt', () => {
     const cluster = runningCluster();
     cluster.change('vgg-w1-a1', { podIP: '127.0.0.8' });
-    const fallback = { address: '127.0.0.8', port: 9464 };
     assert.deepEqual(cluster.plan()?.reportSource, {
       uid: 'job-1',
       attempt: 1,
-      address: '127.0.0.9',
-      port: 9464,
-      fallback,
+      workers: [
+        { pod: 'vgg-w0-a1', address: '127.0.0.9', port: 9464 },
+        { pod: 'vgg-w1-a1', address: '127.0.0.8', port: 9464 },
+      ],
     });
   });
 

@@ -24,6 +24,7 @@ import { withYielding } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
+import { withLostNodesReported } from './status/lost-nodes.ts';
 import { withGoodput, workerWarningEvents } from './status/status.ts';
 
 /**
@@ -73,7 +74,8 @@ function planPhase(observed: Observed, job: Job, settings: PlanSettings): Plan {
 /** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
 export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
   const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
-  const outcome = withYielding(observed, executed, isShrinking({ ...observed, status: executed.status }));
+  const yielding = withYielding(observed, executed, isShrinking({ ...observed, status: executed.status }));
+  const outcome = withLostNodesReported(observed, yielding);
   const events = [...workerWarningEvents(observed.status, outcome.status), ...outcome.events];
   return { ...outcome, events, status: withGoodput(observed, outcome.status) };
 }

@@ -66,6 +66,7 @@ export const conditionReasons = [
   'PeerLost',
   'Unresponsive',
   'NodeUnreachable',
+  'NodeLost',
   'RecoveryFailed',
   'DataUnavailable',
   'DataFailed',

@@ -98,7 +98,7 @@ describe('pod replacement', () => {
   it('replaces the running pods on the node of a rank that its peers have lost', () => {
     const cluster = running(3, ['a', 'b', 'b']);
     const lostPeer = { rank: 1, message: 'rank 1 was silent' };
-    cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 4, totalSteps: 9, engine: 'wasm', lostPeer };
+    cluster.testify({ pod: 'vgg-w0-a1', lostPeer });
     wait(cluster, 9);
     assert.equal(cluster.status.attempt, 1, 'the exit code may still arrive');
     wait(cluster, 1);
@@ -124,7 +124,7 @@ describe('pod replacement', () => {
     cluster.change('vgg-w2-a1', notReady);
     completeRestart(cluster);
     assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a2', 'vgg-w2-a3']);
-    assert.partialDeepStrictEqual(cluster.status.failures?.[0], { reason: 'NodeNotReady', node: 'node-2' });
+    assert.partialDeepStrictEqual(cluster.status.failures?.[0], { reason: 'NodeUnreachable', node: 'node-2' });
   });
 
   it('recreates the group if the spec has changed since the survivors started', () => {
@@ -173,9 +173,19 @@ describe('pod replacement', () => {
     });
   });
 
+  it('succeeds if rank 0 finishes meanwhile, and recreates the group if only another survivor does', () => {
+    const phases = [0, 2].map((survivor) => {
+      const cluster = running(3);
+      kill(cluster, 'vgg-w1-a1');
+      cluster.terminate(`vgg-w${survivor}-a1`, 0);
+      wait(cluster, 10);
+      return cluster.condition('Restarting');
+    });
+    assert.deepEqual(phases, ['False Succeeded', 'True RecoveryFailed']);
+  });
+
   const obstacles: Record<string, (cluster: SimulatedCluster) => void> = {
     'a survivor gives up': (cluster) => cluster.terminate('vgg-w0-a1', 10),
-    'a survivor has finished': (cluster) => cluster.terminate('vgg-w0-a1', 0),
     'the replacement does not match the survivors': (cluster) => cluster.terminate('vgg-w1-a2', 2),
     'the replacement is never scheduled': (cluster) => wait(cluster, 890),
   };

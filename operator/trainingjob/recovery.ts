@@ -5,7 +5,6 @@ import type { Pod } from '../kube/core.ts';
 import { isTrue } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { isOnLostNode } from './removal.ts';
 import { attemptOf, type CauseClass, indexOf, type Termination, workerState } from './restart.ts';
 import { hasCurrentConfig } from './spec-change.ts';
 
@@ -48,8 +47,8 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
   // Survivors name only one rank of a node that is lost or cut off, long before Kubernetes notices it.
-  const isNodeSuspect =
-    (cause.class === 'unresponsive' || isLinkDown) && pods.some(({ spec }) => spec.nodeName !== cause.node);
+  const isCutOff = cause.node !== undefined && (cause.class === 'unresponsive' || isLinkDown);
+  const isNodeSuspect = isCutOff && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
     metadata.name === cause.pod || (isNodeSuspect && spec.nodeName === cause.node);
   const recovery = keepRunningPods({ ...observed, pods: pods.filter((pod) => !isFaulty(pod)) }, job);
@@ -84,7 +83,7 @@ export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Re
   if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;
   const members = pods.filter((pod) => attemptOf(pod) === podAttemptOf(status, indexOf(pod)));
   const byState = Map.groupBy(members, (pod) => workerState(pod, nowMs).kind);
-  const survivors = (byState.get('running') ?? []).filter((pod) => pod.status?.podIP && !isOnLostNode(pod));
+  const survivors = (byState.get('running') ?? []).filter((pod) => pod.status?.podIP);
   if (survivors[0] === undefined || byState.has('succeeded') || !hasCurrentConfig(survivors[0], job)) return undefined;
   const kept = new Set(survivors.map(indexOf));
   const podAttempts = { ...status.recovery?.podAttempts };

@@ -2,8 +2,9 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
+import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
-import { graceSeconds, indexOf } from './restart.ts';
+import { indexOf, isStop } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
 export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
@@ -31,28 +32,48 @@ export interface Removal {
  * termination. It is force-deleted `failurePolicy.forceDeleteAfterSeconds` after its grace period, although its process
  * may still be running.
  */
-export function removePods({ status, timeLeft }: Observed, job: WithFailurePolicy, pods: readonly Pod[]): Removal {
+export function removePods(observed: Observed, job: WithFailurePolicy, pods: readonly Pod[]): Removal {
   const removal: Removal = { actions: [] };
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
-    const { name, uid = '', deletionTimestamp, finalizers = [] } = pod.metadata;
-    if (deletionTimestamp === undefined) {
-      const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === name);
-      const grace = graceSeconds(pod, failure);
+    const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
+    // A second deletion shortens the grace period, until whose end the pod holds its quota and its volumes.
+    const isGraceUseless = deletionGracePeriodSeconds > shortGraceSeconds && hasSilentKubelet(pod, observed.nodes);
+    if (deletionTimestamp === undefined || isGraceUseless) {
+      const grace = graceSeconds(observed, pod);
       removal.actions.push({ kind: 'deletePod', name, uid, ...(grace === undefined ? {} : { graceSeconds: grace }) });
       continue;
     }
     const dueMs = Date.parse(deletionTimestamp);
-    const leftMs = untilForceDeletionMs(pod, forceAfterMs, timeLeft);
+    const leftMs = untilForceDeletionMs(pod, forceAfterMs, observed.timeLeft);
     const isOverdue = leftMs < forceAfterMs;
-    if (isOverdue) removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
+    // A kubelet ends the grace period of a pod that has terminated, a moment before the pod disappears.
+    const isConfirmed = pod.metadata.deletionGracePeriodSeconds === 0 && finalizers.length === 0;
+    if (isOverdue && !isConfirmed) removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
     if (leftMs <= 0) continue;
     const nextMs = isOverdue ? leftMs : leftMs - forceAfterMs + 1;
     removal.requeueAfterMs = Math.min(removal.requeueAfterMs ?? Infinity, nextMs);
   }
   return removal;
+}
+
+/** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
+const shortGraceSeconds = 5;
+/** The default of Kubernetes. */
+const usualGraceSeconds = 30;
+
+/** The grace period for deleting a pod, if the pod's own would only delay the restart. */
+function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
+  const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
+  const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
+  // Neither a crash nor a lost node leaves a checkpoint to save.
+  const hasCrashed = failure !== undefined && !isStop(failure);
+  if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
+  // Without access to Nodes, a worker that does not train may be on a lost one. It has nothing to save either.
+  const isReady = pod.status?.containerStatuses?.some(({ ready }) => ready) === true;
+  return nodes === undefined && !isReady && own > usualGraceSeconds ? usualGraceSeconds : undefined;
 }
 
 function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft: Observed['timeLeft']): number {
@@ -65,20 +86,17 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
  * Whether new pods wait for this pod of an earlier attempt. Fencing makes that unnecessary for safety, so they wait for
  * at most its grace period: for rank 0's final checkpoint, and for the resources that a new group needs.
  */
-export function isAwaited({ timeLeft }: Observed, job: WithFailurePolicy, pod: Pod, isReplacement: boolean): boolean {
+export function isAwaited(
+  { timeLeft, nodes }: Observed,
+  job: WithFailurePolicy,
+  pod: Pod,
+  isReplacement: boolean,
+): boolean {
   if (pod.metadata.deletionTimestamp === undefined) return true;
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   if (isTerminated(pod) || untilForceDeletionMs(pod, forceAfterMs, timeLeft) < forceAfterMs) return false;
-  if (isOnLostNode(pod)) return false;
+  if (hasSilentKubelet(pod, nodes)) return false;
   return !isReplacement || (indexOf(pod) === 0 && pod.status?.phase === 'Running');
-}
-
-/** If a node stops reporting, the node lifecycle controller clears Ready, but not the readiness of the containers. */
-export function isOnLostNode({ status }: Pod): boolean {
-  if (status?.conditions?.some(({ reason }) => reason === 'NodeDeleted')) return true;
-  const ready = status?.conditions?.find(({ type }) => type === 'Ready');
-  if (ready?.status !== 'False' || (ready.reason ?? 'NodeNotReady') !== 'NodeNotReady') return false;
-  return status?.containerStatuses?.every((container) => container.ready) === true;
 }
 
 /**

@@ -93,6 +93,11 @@ function workerStatus(pod: Pod): ContainerStatus | undefined {
   return pod.status?.containerStatuses?.find(({ name }) => name === worker?.name);
 }
 
+/** Whether the worker has passed its startup probe, and so listens on its ports. */
+export function hasStarted(pod: Pod): boolean {
+  return workerStatus(pod)?.started === true;
+}
+
 /** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
   return parseMessage(workerStatus(pod)?.state?.terminated?.message);
@@ -210,8 +215,12 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
  */
 const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget', 'TerminatedByKueue'];
 
+export function isDisruption({ type, status }: { type: string; status: string }): boolean {
+  return disruptions.includes(type) && status === 'True';
+}
+
 function disruptionOf({ status }: Pod) {
-  return status?.conditions?.find(({ type, status: holds }) => disruptions.includes(type) && holds === 'True');
+  return status?.conditions?.find(isDisruption);
 }
 
 /**
@@ -328,6 +337,11 @@ const distances: Readonly<Record<CauseClass, number>> = {
   deadlineExceeded: 0,
 };
 
+/** Whether a worker has exited for a cause of its own, and was neither stopped nor left by a peer. */
+export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
+  return exitCode !== undefined && distances[kind] === 0 && kind !== 'evicted';
+}
+
 /** Time to wait for the root cause if workers have reported only lost peers. */
 export const causeGraceMs = 3000;
 
@@ -363,18 +377,6 @@ const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
 
 export function isStop(failure: Failure): boolean {
   return gracefulCauses.has(failure.class);
-}
-
-/** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
-const survivorGraceSeconds = 5;
-
-/**
- * Grace period for deleting a pod, given the failure that ended its attempt. Undefined means the template's value. The
- * period is shortened after a crash, because there is no checkpoint to save and a hung worker would delay the restart.
- */
-export function graceSeconds(pod: Pod, last: Failure | undefined): number | undefined {
-  if (last === undefined || isStop(last)) return undefined;
-  return Math.min(survivorGraceSeconds, pod.spec.terminationGracePeriodSeconds ?? survivorGraceSeconds);
 }
 
 /** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */

@@ -168,9 +168,12 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   const { startupSeconds } = job.spec.limits;
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
   const message = problem === undefined ? late : `${late}: ${problem}`;
-  return stuck !== undefined && status.progress === undefined && startupSeconds >= minImagePullSeconds
-    ? podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs)
-    : podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
+  if (stuck !== undefined && status.progress === undefined && startupSeconds >= minImagePullSeconds)
+    return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
+  const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
+  // Running workers wait for each other, so an unready one says nothing about its node unless it is the only one.
+  const isOneOfSeveral = state.kind !== 'waiting' && members.filter((member) => !isUp(member.state)).length > 1;
+  return isOneOfSeveral ? { ...termination, node: undefined } : termination;
 }
 
 /**

@@ -39,6 +39,7 @@ describe('a group whose failed workers are replaced @e2e', function () {
     silent.signal('SIGCONT');
     await succeed(workers);
     assert.doesNotMatch(silent.output, /rejoining|finished/);
+    assert.doesNotMatch(workers[0]!.output, /training data has changed/);
     assert.equal(rig.reports(3)[0]?.weightsDigest, (await complete(rig, { ...job, jobUid: 'undisturbed' })).digest);
   });
 

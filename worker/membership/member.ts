@@ -88,6 +88,10 @@ export class Member {
     this.#ended.promise.catch(() => {});
   }
 
+  get hasJoined(): boolean {
+    return this.#link !== undefined;
+  }
+
   /** Resolves when rank 0 has accepted this rank. Others may still be missing. */
   async join(): Promise<void> {
     const { startupMs, rank0, clock } = this.#options;

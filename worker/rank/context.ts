@@ -34,7 +34,9 @@ export const times = {
   connectMs: 120_000,
   /** Delay before rank 0 of a new group calls the workers that have not found it in DNS. */
   announceAfterMs: 1000,
-  /** Delay before logging that rank 0 is unreachable. */
+  /** Delay before a worker of a new group that has not joined tests whom it can reach. */
+  callNeighborAfterMs: 5000,
+  /** Delay before logging that rank 0 or another peer is unreachable. */
   warnAfterMs: 30_000,
   /** How long an older attempt may hold rank 0's address. */
   olderAttemptMs: 60_000,

@@ -156,6 +156,7 @@ class Attempt {
         build.compute.stop(stop.afterStep);
       },
       decide: (step, metrics) => this.#tracker.decide(step, metrics),
+      onReachability: (reachability) => telemetry.recordReachability(reachability),
       onConfusionMatrix: (matrix) => telemetry.recordConfusionMatrix(matrix),
       onStraggler: (straggler) => telemetry.recordStraggler(straggler),
       onWarning: (warning) => telemetry.recordWarning(warning),

@@ -58,6 +58,13 @@ clusterReader:
     verbs:
       - list
       - watch
+  - apiGroups:
+      - ""
+    resources:
+      - persistentvolumes
+    verbs:
+      - list
+      - watch
 native:
   - apiGroups:
       - scheduling.k8s.io

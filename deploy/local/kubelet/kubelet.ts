@@ -232,12 +232,15 @@ class PodRunner {
     void watchStopped(started.pid, AbortSignal.any([record.probe.signal, probed.signal]), kill);
     const container = pod.spec.containers[0];
     if (container === undefined) return;
-    void watchLiveness(container, hostPorts, record.probe.signal, kill);
+    const update = (probes: { ready: boolean } | { hasStarted: true }) => {
+      if (record.process.kind !== 'running') return;
+      record.process = { ...record.process, ...probes };
+      this.#poke(record);
+    };
+    void watchLiveness(container, hostPorts, record.probe.signal, kill, () => update({ hasStarted: true }));
     void watchReadiness(container, hostPorts, record.probe.signal, (ready) => {
       if (ready && container.livenessProbe?.httpGet !== undefined) probed.abort();
-      if (record.process.kind !== 'running') return;
-      record.process = { ...record.process, ready };
-      this.#poke(record);
+      update({ ready });
     });
   }
 

@@ -46,8 +46,10 @@ export async function watchLiveness(
   hostPorts: HostPorts,
   signal: AbortSignal,
   onHung: (reason: string) => void,
+  onStarted: () => void = () => {},
 ): Promise<void> {
   for (const kind of ['startupProbe', 'livenessProbe'] as const) {
+    if (kind === 'livenessProbe') onStarted();
     const probe = container[kind];
     if (probe?.httpGet === undefined) continue;
     const threshold = probe.failureThreshold ?? 3;

@@ -42,7 +42,7 @@ export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus |
         image: container?.image ?? '',
         imageID: '',
         ready,
-        started: process.kind === 'running',
+        started: process.kind === 'running' && (process.hasStarted === true || process.ready),
         restartCount: 0,
         ...(process.kind === 'running' ? { containerID: `process://${process.pid}` } : {}),
         state: containerState(process),

@@ -21,6 +21,8 @@ export interface RunningProcess {
   pid: number;
   startedMs: number;
   ready: boolean;
+  /** Whether the startup probe has succeeded. */
+  hasStarted?: boolean;
   /** `killAtMs` uses the monotonic clock of {@link planSync}. */
   stopping?: { graceSeconds: number; killAtMs: number };
   killed?: boolean;

@@ -11,12 +11,12 @@ export interface SizeFacts {
   placed?: number | undefined;
   /** How many more workers there is room for, while the job trains and could save a checkpoint. */
   spare?: number | undefined;
-  /** How long a shortage lasts before the job shrinks, and the shortest wait before it grows. */
-  patienceMs: number;
   /** How long a job may hold nodes on which it cannot train, while an autoscaler may be adding the others. */
   holdMs: number;
-  /** How long the current attempt took to start, which is the price of a resize. */
-  startupMs: number;
+  /** How long the job took to start and restore its state, which is the price of a resize. Undefined if unknown. */
+  startupMs: number | undefined;
+  /** Whether an attempt has failed, so that the job is not simply waiting for its first nodes. */
+  hasFailed: boolean;
   /** Growths of the last hours, including those that did not get their workers. */
   recentGrowths: number;
   /** Attempts that have ended with an eviction or a lost node. */
@@ -25,6 +25,10 @@ export interface SizeFacts {
 
 /** The scheduler needs this long to try all pods. */
 const minPatienceMs = 5000;
+/** How long pods that are being deleted may take to free their nodes. */
+const shortPatienceMs = 10_000;
+/** How long a new job waits for its nodes, and the shortest wait before a job grows. */
+const usualPatienceMs = 60_000;
 
 /** The job changes to the size `to` once it has been in the state for `afterMs`. */
 export interface SizeChange {
@@ -50,13 +54,19 @@ export function decideSize(facts: SizeFacts): SizeDecision {
   return change('Spare', reachable, growthDelayMs(facts));
 }
 
-/** Each further disruption halves the delay. Otherwise the job would keep waiting for a node that flaps quickly. */
-function shrinkDelayMs({ patienceMs, recentDisruptions }: SizeFacts): number {
+/**
+ * A shrink that turns out to be needless costs one more start, for the growth. Most shortages last, so the job waits
+ * for a quarter of that. Each further disruption halves the delay, or the job would keep waiting for a node that flaps.
+ */
+function shrinkDelayMs({ startupMs, hasFailed, holdMs, recentDisruptions }: SizeFacts): number {
+  const isNew = startupMs === undefined && !hasFailed;
+  const wantedMs = isNew ? usualPatienceMs : Math.max(shortPatienceMs, (startupMs ?? 0) / 4);
+  const patienceMs = Math.min(wantedMs, holdMs / 2);
   const shortenedMs = patienceMs / 2 ** Math.max(0, recentDisruptions - 1);
   return Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs));
 }
 
 /** Each recent growth doubles the delay, so a flapping node takes an ever smaller share of the training time. */
-function growthDelayMs({ patienceMs, startupMs, recentGrowths }: SizeFacts): number {
-  return Math.max(patienceMs, startupMs) * 2 ** recentGrowths;
+function growthDelayMs({ startupMs = 0, holdMs, recentGrowths }: SizeFacts): number {
+  return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths;
 }

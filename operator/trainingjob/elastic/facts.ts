@@ -5,18 +5,17 @@ import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
-import { lossOf } from '../failure/lost-nodes.ts';
+import { lossOf, nodeLossOf } from '../failure/lost-nodes.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
-import { isOnLostNode } from '../removal.ts';
+import { strandedClaimOf } from '../placement/volumes.ts';
 import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 import type { SizeFacts } from './decide.ts';
 
-const maxPatienceMs = 60_000;
 /** Each growth within this time prolongs the delay before the next one. */
 const growthWindowMs = 3 * 3_600_000;
 /** Each disruption within this time shortens the delay before the job shrinks. */
@@ -31,7 +30,6 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
   // A growth that got none of its workers is recorded with equal sizes, such as 3 → 3.
   const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
-  const readyMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
   // A partially scheduled job releases its nodes after this time, so it has to shrink before.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   return {
@@ -40,12 +38,22 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
     admitted,
     placed: placedWorkers(observed, replicas),
     spare: canGrow(status) ? roomForMoreWorkers(observed, job) : 0,
-    patienceMs: Math.min(maxPatienceMs, holdMs / 2),
     holdMs,
-    startupMs: readyMs - Date.parse(status.attemptStartTime ?? '') || 0,
+    startupMs: startupMsOf(status),
+    hasFailed: (status.failures ?? []).length > 0,
     recentGrowths: attemptedGrowths.filter(({ time }) => isWithin(growthWindowMs, time)).length,
     recentDisruptions: disruptions.filter(({ time }) => isWithin(disruptionWindowMs, time)).length,
   };
+}
+
+/** Rank 0 measures its start without the wait for nodes. Before its first step, only a running job knows the time. */
+function startupMsOf(status: TrainingJobStatus): number | undefined {
+  const phases = status.progress?.timeToFirstStep;
+  if (phases !== undefined) return 1000 * Object.values(phases).reduce((sum, seconds) => sum + Number(seconds), 0);
+  if (!isTrue(status, 'Running')) return undefined;
+  return (
+    Date.parse(conditionOf(status, 'Running')!.lastTransitionTime) - Date.parse(status.attemptStartTime ?? '') || 0
+  );
 }
 
 /** Whether Kueue manages the job, admitted or not. */
@@ -59,9 +67,10 @@ export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
 }
 
 /** How many workers have a node, if all others are unschedulable or refused by a ResourceQuota. Else undefined. */
-function placedWorkers({ status, pods, nodes, nowMs }: Observed, size: number): number | undefined {
+function placedWorkers(observed: Observed, size: number): number | undefined {
+  const { status, pods, nodes, nowMs } = observed;
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
-  const isLost = (pod: Pod) => isOnLostNode(pod) || lossOf(nodes, pod.spec.nodeName) !== undefined;
+  const isLost = (pod: Pod) => nodeLossOf(pod, nodes) !== undefined;
   const willFreeItsNode = (pod: Pod) => Date.parse(pod.metadata.deletionTimestamp ?? '') > nowMs && !isLost(pod);
   if (pods.some(willFreeItsNode)) return undefined;
 
@@ -75,18 +84,28 @@ function placedWorkers({ status, pods, nodes, nowMs }: Observed, size: number): 
 
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
   const placed = members.filter((pod) => !pending.includes(pod) && !isLost(pod)).length;
-  const isShort = placed < size && pending.every((pod) => isReasonToShrink(pod, status));
+  const isShort = placed < size && pending.every((pod) => isReasonToShrink(pod, observed));
   return isShort ? placed : undefined;
 }
 
+/** Whether the job can shrink to do without its unschedulable pods. It then need not return to an avoided node. */
+export function canShrinkInstead(observed: Observed, job: Job, members: readonly Pod[]): boolean {
+  const { status } = observed;
+  if (job.maxReplicas === undefined || hasEphemeralCheckpoints(status)) return false;
+  const { replicas, minReplicas = replicas } = job.spec.workers;
+  const [smallest = replicas] = usableSizes(minReplicas, job.maxReplicas, status.elastic?.excluded);
+  const unschedulable = members.filter((pod) => schedulingFailureOf(pod) !== undefined);
+  return replicas - unschedulable.length >= smallest && unschedulable.every((pod) => isReasonToShrink(pod, observed));
+}
+
 /** Whether a pending pod is unschedulable, and the job could run without it. */
-function isReasonToShrink(pod: Pod, status: TrainingJobStatus): boolean {
+function isReasonToShrink(pod: Pod, observed: Observed): boolean {
   const failure = schedulingFailureOf(pod);
   if (failure === undefined) return false;
   // A smaller job would need the same volume for its rank 0.
-  if (failure.blamesVolume && indexOf(pod) === 0) return false;
+  if (indexOf(pod) === 0 && (failure.blamesVolume || strandedClaimOf(pod, observed) !== undefined)) return false;
   // Kueue decides on the next size of a job whose pods it pins to nodes.
-  const isPinnedByKueue = isTrue(status, 'Admitted') && Boolean(pod.spec.nodeSelector?.[hostnameLabel]);
+  const isPinnedByKueue = isTrue(observed.status, 'Admitted') && Boolean(pod.spec.nodeSelector?.[hostnameLabel]);
   return !isPinnedByKueue;
 }
 
@@ -106,7 +125,7 @@ function roomForMoreWorkers(observed: Observed, job: Job): number {
   // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
   const enoughForFullSize = job.maxReplicas ?? 0;
   if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? enoughForFullSize : 0;
-  const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOf(nodes, pod.spec.nodeName);
+  const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !nodeLossOf(pod, nodes);
   return standby.filter(holdsNode).length;
 }
 

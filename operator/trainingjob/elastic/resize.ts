@@ -40,9 +40,9 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, admitted: nu
   if ((endsAttempt || isFinished(plan.status)) && !hasFailedForSize) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
-  // The name includes the size, so that the delay starts again when the target changes.
+  // The name includes the size, so that the delay starts again when the target changes, but not when its length does.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
-  const leftMs = observed.timeLeft(timer, decision.afterMs);
+  const leftMs = decision.afterMs + observed.timeLeft(timer, 0);
   if (leftMs > 0) return waking(report(plan), leftMs);
   return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(current, job, decision));
 }

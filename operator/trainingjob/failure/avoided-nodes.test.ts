@@ -42,6 +42,15 @@ describe('a failing node', () => {
     assert.deepEqual(affinityOf(cluster), required(terms.map((term) => ({ ...term, matchFields }))));
   });
 
+  it('is avoided after two failures of any class, until the same thing fails on another node too', () => {
+    const cluster = runningCluster();
+    failOn(cluster, 137);
+    failOn(cluster, 17);
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['bad']);
+    failOn(cluster, 17, ['other', 'good']);
+    assert.equal(cluster.status.avoidedNodes, undefined);
+  });
+
   it('is allowed again without delay if the job fits nowhere else', () => {
     const cluster = runningCluster();
     failOn(cluster, 137);

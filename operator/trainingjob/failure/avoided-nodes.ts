@@ -13,14 +13,27 @@ const avoidForMs = 3_600_000;
 /** Reason of the restart after which avoidance is only a preference. */
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
-/** Classes that point to the node only if they recur on it. */
-const ambiguous: ReadonlySet<string> = new Set<CauseClass>([
-  'killed',
-  'unknown',
-  'podFailed',
-  'startupTimeout',
-  'unresponsive',
+/** These classes are no fault of a node: the worker was stopped from outside, or another one has failed. */
+const unrelated: ReadonlySet<string> = new Set<CauseClass>([
+  'evicted',
+  'podDeleted',
+  'terminated',
+  'exitCodeUnknown',
+  'peerLost',
+  'fenced',
 ]);
+
+/** These classes stay with their node. Any other may come from the job or its storage, and follow it everywhere. */
+const local: ReadonlySet<string> = new Set<CauseClass>(['killed', 'unknown', 'podFailed', 'unresponsive']);
+
+/** Whether a failure counts against its node. It does not if the same thing has also failed on another one. */
+function countsAgainstNode(failure: Failure, recent: readonly Failure[]): boolean {
+  const { class: kind, reason, node } = failure;
+  // A lack of memory is answered with a smaller plan or more workers.
+  const lacksMemory = kind === 'outOfMemory' || kind === 'memoryPlanInfeasible' || reason === 'OOMKilled';
+  if (node === undefined || unrelated.has(kind) || lacksMemory) return false;
+  return local.has(kind) || recent.every((other) => other.class !== kind || other.node === node);
+}
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
   const isOfDevice = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
@@ -31,12 +44,12 @@ function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Fa
   return failures.filter(({ time }) => nowMs - Date.parse(time) < avoidForMs);
 }
 
-/** Nodes for the next attempt to avoid: those with a device fault or two ambiguous failures in the last hour. */
+/** Nodes for the next attempt to avoid: those with a device fault or two other failures in the last hour. */
 export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: number): AvoidedNodes {
   // A pinned pod bypasses the scheduler, and the kubelet would reject its affinity.
   if (spec.workers.template.spec?.['nodeName']) return undefined;
   const recent = recentFailures(status, nowMs);
-  const suspects = recent.filter((failure) => ambiguous.has(failure.class) && failure.reason !== 'OOMKilled');
+  const suspects = recent.filter((failure) => countsAgainstNode(failure, recent));
   const repeated = suspects.filter((a) => suspects.some((b) => a !== b && a.node === b.node));
   const names = new Set([...recent.filter(isDeviceFault), ...repeated].flatMap(({ node }) => node ?? []));
   if (names.size === 0) return undefined;

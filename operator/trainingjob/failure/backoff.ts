@@ -1,7 +1,10 @@
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Job } from '../desired/labels.ts';
+import { isOfLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
+/** A replacement may be scheduled on a dead node before Kubernetes has noticed, so one loss can end two attempts. */
+const maxFreeLosses = 2;
 
 /** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
@@ -11,7 +14,8 @@ export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst:
 
 /**
  * Backoff after the k-th consecutive failure: none for k = 1, then initialSeconds · factor^(k−2), capped at maxSeconds.
- * k resets after an attempt has run for resetAfterSeconds.
+ * k resets after an attempt has run for resetAfterSeconds. Waiting does not help after the loss of a node, so that is
+ * no part of k, unless the job keeps returning to the node, as it does if its template tolerates all taints.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
@@ -21,6 +25,11 @@ export function delaySeconds(
   let seconds = 0;
   let previousMs = Number.NEGATIVE_INFINITY;
   for (const failure of newestFirst.toReversed()) {
+    const losses = newestFirst.filter((each) => each.node === failure.node && isOfLostNode(each));
+    if (losses.slice(-maxFreeLosses).includes(failure)) {
+      seconds = 0;
+      continue;
+    }
     const timeMs = Date.parse(failure.time);
     const ranSeconds = (timeMs - previousMs) / 1000 - seconds;
     streak = ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;

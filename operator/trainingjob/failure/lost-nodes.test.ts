@@ -30,7 +30,7 @@ function onSpotNode(maxRestarts: number, restartStrategy = 'ReplaceFailed') {
   };
   const fallSilent = (seconds: number) => {
     const lostPeer = { rank: 1, message: 'rank 1 is gone' };
-    cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 1, totalSteps: 3, engine: 'wasm', lostPeer };
+    if (seconds > 0 && cluster.status.attempt === 1) cluster.testify({ pod: 'vgg-w0-a1', lostPeer });
     for (let second = 0; second < seconds; second += 5, cluster.nowMs += 5000) cluster.reconcile();
   };
   return { cluster, lose, fallSilent };

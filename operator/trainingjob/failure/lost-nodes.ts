@@ -1,15 +1,21 @@
-import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import type { Node, Pod } from '../../kube/core.ts';
+import { podAttemptOf } from '@hayate/crds/recovery.ts';
+import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import type { Cache } from '../../kube/store.ts';
 import { isTrue } from '../conditions.ts';
 import { hasFailedAdmission, hasVanished, isShuttingDown } from '../kubernetes-messages.ts';
-import { attemptOf } from '../restart.ts';
+import { attemptOf, indexOf, isDisruption } from '../restart.ts';
+
+const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeRestarted'] as const;
 
 /** Why a node no longer runs pods. An unreachable node may still run them, if only its kubelet is cut off. */
-interface NodeLoss {
-  reason: 'NodeDeleted' | 'NodeShutdown' | 'NodeUnreachable' | 'NodeRestarted';
+export interface NodeLoss {
+  reason: (typeof lossReasons)[number];
   message: string;
 }
+
+/** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
+export const nodeVerdictMs = 60_000;
 
 /** The cloud controller and the administrator, respectively, taint a machine that is turned off. */
 const shutdownTaints = ['node.cloudprovider.kubernetes.io/shutdown', 'node.kubernetes.io/out-of-service'];
@@ -26,30 +32,75 @@ export function lossOf(
   if (nodes === undefined || !name) return undefined;
   const node = nodes.get(`/${name}`);
   if (node === undefined) return { reason: 'NodeDeleted', message: `node ${name} was deleted` };
-  const ready = node.status?.conditions?.find(({ type }) => type === 'Ready');
+  const ready = readinessOf(node);
   if (isShuttingDown(ready?.message) || node.spec?.taints?.some(({ key }) => shutdownTaints.includes(key)))
     return { reason: 'NodeShutdown', message: `node ${name} was shut down` };
-  if (ready?.status === 'Unknown')
-    return { reason: 'NodeUnreachable', message: `node ${name} is turned off or unreachable` };
+  if (ready?.status === 'Unknown') return unreachable(name);
   return Date.parse(ready?.lastTransitionTime ?? '') > sinceMs ? restartOf(name) : undefined;
+}
+
+const readinessOf = ({ status }: Node) => status?.conditions?.find(({ type }) => type === 'Ready');
+
+function unreachable(name = 'unknown'): NodeLoss {
+  return { reason: 'NodeUnreachable', message: `node ${name} is turned off or unreachable` };
 }
 
 function restartOf(name = 'unknown'): NodeLoss {
   return { reason: 'NodeRestarted', message: `node ${name} was restarted or recreated` };
 }
 
+/** Whether a pod's node is lost, in any phase of the pod. */
+export function nodeLossOf({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
+  const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
+  if (nodes !== undefined) {
+    // A template may name a node that has never existed.
+    const hasHadNode = status?.containerStatuses !== undefined || conditionOfPod('PodScheduled')?.status === 'True';
+    return hasHadNode ? lossOf(nodes, spec.nodeName) : undefined;
+  }
+  // Without access to Nodes, only a pod that was ready tells: the node lifecycle controller clears its condition Ready,
+  // but not the readiness of its containers.
+  const ready = conditionOfPod('Ready');
+  const wasCleared = ready?.status === 'False' && (ready.reason ?? 'NodeNotReady') === 'NodeNotReady';
+  const wasReady = status?.containerStatuses?.every((container) => container.ready) === true;
+  return wasCleared && wasReady ? unreachable(spec.nodeName) : undefined;
+}
+
+/** Whether no kubelet will confirm the pod's termination. One that is shutting down still stops its pods gracefully. */
+export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
+  const node = nodes?.get(`/${pod.spec.nodeName}`);
+  return nodeLossOf(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
+}
+
+export function isOfLostNode({ class: kind, reason }: Failure): boolean {
+  return kind === 'evicted' && lossReasons.some((each) => each === reason);
+}
+
 /**
- * Gives a pod on a deleted, shut down or restarted node the condition DisruptionTarget. The garbage collector or the
- * kubelet may add it too, but possibly after the worker has been taken for failed.
+ * Gives a pod on a lost node the condition DisruptionTarget, so that it counts as evicted at once. Kubernetes does that
+ * only after the pod's toleration, or after the worker has been taken for failed.
+ * @param isTraining the group still trains, so an unreachable node is up, and even an eviction does not reach its pod
  */
-export function withNodeLoss(pod: Pod, nodes: Cache<Node> | undefined, job: TrainingJobStatus): Pod {
-  // Without a report of a kubelet, the node may never have existed.
-  const current = pod.status?.containerStatuses && lossOf(nodes, pod.spec.nodeName);
-  const isGone = current !== undefined && current.reason !== 'NodeUnreachable';
-  if (!isGone && !wasLostInRestart(pod, nodes, job)) return pod;
-  const loss = isGone ? current : restartOf(pod.spec.nodeName);
-  const conditions = [{ type: 'DisruptionTarget', status: 'True', ...loss }, ...(pod.status?.conditions ?? [])];
-  return { ...pod, status: { ...pod.status, conditions } };
+export function withNodeLoss(
+  pod: Pod,
+  nodes: Cache<Node> | undefined,
+  job: TrainingJobStatus,
+  isTraining: boolean,
+): Pod {
+  const { conditions = [] } = pod.status ?? {};
+  const current = nodeLossOf(pod, nodes);
+  const isInGroup = attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
+  if (current?.reason === 'NodeUnreachable' && isTraining && isInGroup) {
+    const { deletionTimestamp: _, ...metadata } = pod.metadata;
+    return {
+      ...pod,
+      metadata,
+      status: { ...pod.status, conditions: conditions.filter((each) => !isDisruption(each)) },
+    };
+  }
+  const loss = current ?? (wasLostInRestart(pod, nodes, job) ? restartOf(pod.spec.nodeName) : undefined);
+  if (loss === undefined) return pod;
+  const disruption = { type: 'DisruptionTarget', status: 'True', ...loss };
+  return { ...pod, status: { ...pod.status, conditions: [disruption, ...conditions] } };
 }
 
 /**

@@ -17,6 +17,7 @@ import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
+import { hasSilentKubelet } from '../failure/lost-nodes.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
@@ -82,15 +83,16 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
 
 /**
  * True if the workers finished within their grace period, after their attempt was ended from outside. Rank 0 exits
- * last, once it has written the result, so it vouches for the pods that are gone.
+ * last, once it has written the result, so it vouches for the pods that are gone or on a lost node.
  */
-export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nowMs }: Observed): boolean {
+export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nodes, nowMs }: Observed): boolean {
   const first = groupAttemptOf(status);
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
   if (failure !== undefined && !isStop(failure)) return false;
+  const hasSucceeded = (pod: Pod) => workerState(pod, nowMs).kind === 'succeeded';
   const group = pods.filter((pod) => attemptOf(pod) >= first);
-  if (succeededAttempt < first && !group.some((pod) => indexOf(pod) === 0)) return false;
-  return group.every((pod) => workerState(pod, nowMs).kind === 'succeeded');
+  if (succeededAttempt < first && !group.some((pod) => indexOf(pod) === 0 && hasSucceeded(pod))) return false;
+  return group.every((pod) => hasSucceeded(pod) || hasSilentKubelet(pod, nodes));
 }
 
 /** Applies FailJob rules to survivors. Any other failed survivor is replaced as part of the pending restart. */

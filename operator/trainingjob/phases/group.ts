@@ -1,11 +1,14 @@
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
-import type { Pod } from '../../kube/core.ts';
+import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
+import { schedulingFailureOf, volumeAdvice } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
+import { strandedClaimOf } from '../placement/volumes.ts';
 import { indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
+import { describeMissingNodes } from '../status/lost-nodes.ts';
 import { isMember, removedAfterTraining } from '../status/status.ts';
 
 /** The workers of the running attempt. */
@@ -25,7 +28,7 @@ export function groupOf(observed: Observed, job: Job): Group {
   const { replicas: size, processesPerWorker } = job.spec.workers;
   const members = pods
     .filter((pod) => isMember(pod, status, size))
-    .map((pod) => ({ pod, state: withClaimProblem(workerState(pod, nowMs), pod, observed) }));
+    .map((pod) => ({ pod, state: explained(workerState(pod, nowMs), pod, observed) }));
   const present = new Set([...members.map(({ pod }) => indexOf(pod)), ...removedAfterTraining(observed, job)]);
   const missing = Array.from({ length: size }, (_, index) => index).filter((index) => !present.has(index));
   const wasComplete = status.workers !== undefined && status.workers.created >= size;
@@ -39,9 +42,23 @@ export function groupOf(observed: Observed, job: Job): Group {
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }
 
-function withClaimProblem(state: WorkerState, pod: Pod, { otherPods }: Observed): WorkerState {
-  if (state.kind !== 'waiting' || state.problem !== undefined) return state;
-  return { kind: 'waiting', problem: claimProblem(pod, otherPods) };
+/** Adds what the pod itself does not say about why it waits. */
+function explained(state: WorkerState, pod: Pod, observed: Observed): WorkerState {
+  if (state.kind !== 'waiting') return state;
+  const problem = schedulingProblem(pod, observed) ?? state.problem ?? claimProblem(pod, observed.otherPods);
+  return { kind: 'waiting', problem };
+}
+
+/** The scheduler names neither a lost node nor its volume, and the usual advice on its message would mislead. */
+function schedulingProblem(pod: Pod, observed: Observed): string | undefined {
+  const failure = schedulingFailureOf(pod);
+  if (failure === undefined) return undefined;
+  const missing = describeMissingNodes(observed);
+  const stranded = strandedClaimOf(pod, observed);
+  const isExplained = failure.blamesVolume || pod.spec.nodeSelector?.[hostnameLabel] !== undefined;
+  if (stranded === undefined && (missing.length === 0 || isExplained)) return undefined;
+  const advice = stranded === undefined ? 'the job needs another node' : volumeAdvice([stranded]);
+  return [`Unschedulable: ${failure.message.replace(/[.\s]+$/, '')}`, ...missing, advice].join('; ');
 }
 
 /**

@@ -1,6 +1,6 @@
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
-import type { Replacement } from '@hayate/crds/recovery.ts';
+import { podAttemptOf, type Replacement } from '@hayate/crds/recovery.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
@@ -13,20 +13,30 @@ import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
+import { canShrinkInstead } from '../elastic/facts.ts';
 import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { lossOf } from '../failure/lost-nodes.ts';
+import { nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
+import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from '../failure/suspect.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
-import { isAwaited, isOnLostNode, removePods } from '../removal.ts';
-import { attemptOf, causeGraceMs, indexOf, isUp, podTermination, rootCause, type Termination } from '../restart.ts';
+import { isAwaited, removePods } from '../removal.ts';
+import {
+  attemptOf,
+  causeGraceMs,
+  indexOf,
+  isOwnFailure,
+  isUp,
+  podTermination,
+  rootCause,
+  type Termination,
+} from '../restart.ts';
 import { hasCurrentConfig, specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member, preparationOf } from '../startup.ts';
 import {
   abandonRecovery,
   allowAvoidedNodes,
   endAttempt,
-  nodeVerdictMs,
   releaseNodes,
   rescale,
   restartForCredentials,
@@ -48,7 +58,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const group = groupOf(observed, job);
   const { members, missing, wasComplete, terminations } = group;
   const delaysMs: number[] = [];
-  const [termination, ...more] = terminations;
+  const outcome = outcomeOf(observed, group);
+  if (outcome === 'succeeded') return succeed(observed, job);
+  const [termination, ...more] = outcome === 'exiting' ? [] : terminations;
   if (termination !== undefined) {
     const others = members.filter(({ state: { kind } }) => kind === 'running' || kind === 'waiting').length;
     const first = rootCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
@@ -58,14 +70,14 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     return succeed(observed, job);
   }
 
-  const unresponsive = unresponsiveWorker(observed, job, group);
+  const memberPods = members.map(({ pod }) => pod);
+  const unresponsive = outcome === 'exiting' ? undefined : unresponsiveWorker(observed, job, memberPods);
   if (unresponsive && unresponsive.leftMs <= 0) return endAfterFailure(observed, job, group, unresponsive.termination);
   const problem = rejoinProblem(observed, job, group);
   if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
   delaysMs.push(...[unresponsive, problem].flatMap((pending) => pending?.leftMs ?? []));
 
-  const memberPods = members.map(({ pod }) => pod);
-  if (needsAvoidedNodes(status.avoidedNodes, memberPods)) {
+  if (needsAvoidedNodes(status.avoidedNodes, memberPods) && !canShrinkInstead(observed, job, memberPods)) {
     const waitMs = capacityWaitMs(status, memberPods, observed.nowMs);
     if (waitMs === 0) return allowAvoidedNodes(observed, job, status.avoidedNodes!.names);
     delaysMs.push(waitMs);
@@ -125,24 +137,46 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 }
 
 /**
- * A worker that falls silent may have lost its node, which is a disruption. The job therefore does not fail for that
- * until Kubernetes has had the time to notice.
+ * A worker that falls silent or receives SIGTERM may be losing its node, which is a disruption. The job therefore does
+ * not fail for that until Kubernetes has had the time to notice.
  */
 function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
   const { status, nodes, nowMs } = observed;
-  const silent = members.filter(({ state }) => state.kind === 'running').map(({ pod }) => pod);
-  const isSilence = cause.class === 'unresponsive' || cause.class === 'peerLost';
-  if (!isSilence || nodes === undefined || silent.length === 0) return endAttempt(observed, job, cause);
-  for (const pod of silent.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
-    const loss = lossOf(nodes, pod.spec.nodeName);
+  const plan = endAttempt(observed, job, cause);
+  const running = members.filter(({ state }) => state.kind === 'running').map(({ pod }) => pod);
+  const isSilence = (cause.class === 'unresponsive' || cause.class === 'peerLost') && running.length > 0;
+  const isNotice = cause.class === 'terminated' && conditionOf(plan.status, 'Failed')?.reason === 'MaxRestartsReached';
+  if (nodes === undefined || !(isSilence || isNotice)) return plan;
+  // The operator may not have asked the workers since the node was lost.
+  for (const pod of running.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
+    const loss = nodeLossOf(pod, nodes);
     if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
   }
-  const plan = endAttempt(observed, job, cause);
-  const leftMs = observed.timeLeft('node verdict', nodeVerdictMs);
+  const leftMs = observed.timeLeft('node verdict', nodeVerdictMs + (isNotice ? shutdownNoticeMs : 0));
   if (!isFinished(plan.status) || leftMs <= 0) return plan;
   const message = `attempt ${status.attempt}: ${cause.message}; the job fails unless Kubernetes reports a lost node`;
-  const waiting = { type: 'Running', status: isTrue(status, 'Running'), reason: 'Unresponsive', message } as const;
+  const reason = isNotice ? 'Terminated' : 'Unresponsive';
+  const waiting = { type: 'Running', status: isTrue(status, 'Running'), reason, message } as const;
   return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], requeueAfterMs: leftMs };
+}
+
+/** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */
+const shutdownNoticeMs = 120_000;
+
+/**
+ * Rank 0 exits with 0 only after all ranks have finished and the result is stored. The job then waits only for the exit
+ * codes that can still arrive. A worker that has failed by itself meanwhile still fails the attempt.
+ */
+function outcomeOf(observed: Observed, { members, terminations }: Group): 'succeeded' | 'exiting' | undefined {
+  const { succeededAttempt, status, nodes } = observed;
+  const hasRank0Succeeded =
+    succeededAttempt === podAttemptOf(status, 0) ||
+    members.some(({ pod, state }) => indexOf(pod) === 0 && state.kind === 'succeeded');
+  if (!hasRank0Succeeded || terminations.some(isOwnFailure)) return undefined;
+  // A replacement has no group left to join.
+  if (isRecovering(status)) return 'succeeded';
+  const isExiting = members.some(({ pod, state }) => state.kind === 'running' && !nodeLossOf(pod, nodes));
+  return isExiting || members.some(({ state }) => state.kind === 'waiting') ? 'exiting' : 'succeeded';
 }
 
 /** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */
@@ -172,8 +206,8 @@ export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings)
 function runningConditions({ status, nodes }: Observed, members: readonly Member[]): DesiredCondition[] {
   const message = `attempt ${status.attempt}: all workers are ready`;
   const running = members.filter(({ state }) => state.kind === 'running');
-  const loss = running.map(({ pod }) => lossOf(nodes, pod.spec.nodeName)).find(Boolean);
-  const outlook = 'if its workers have stopped, the job restarts without counting a failure';
+  const loss = running.map(({ pod }) => nodeLossOf(pod, nodes)).find(Boolean);
+  const outlook = 'the job continues as long as its workers do';
   return [
     accepted,
     loss === undefined
@@ -197,28 +231,32 @@ function volumeCondition(
   return hasSharedVolume === true || zero === undefined ? [] : [checkpointsPersistent(zero.pod, spec.checkpoint)];
 }
 
+/** Enough for a majority against one faulty node, even if the operator cannot reach another. */
+const maxWitnesses = 5;
+
 function reportSource(
   { uid, spec: jobSpec }: Job,
   attempt: number,
   members: readonly Member[],
   isRejoining: boolean,
 ): ReportSource | undefined {
-  const zero = members.find(({ pod }) => indexOf(pod) === 0);
-  const address = zero?.pod.status?.podIP;
-  if (address === undefined || zero?.state.kind !== 'running') return undefined;
-  const others = members.flatMap(({ pod }) => (pod === zero.pod ? [] : pod));
-  const other = others.find(({ spec }) => spec.nodeName !== zero.pod.spec.nodeName) ?? others[0];
+  const running = members.filter(({ pod, state }) => state.kind === 'running' && pod.status?.podIP !== undefined);
+  const zero = running.find(({ pod }) => indexOf(pod) === 0);
+  if (zero === undefined) return undefined;
+  const others = running
+    .flatMap(({ pod }) => (pod === zero.pod ? [] : pod))
+    .sort((a, b) => attemptOf(b) - attemptOf(a) || indexOf(a) - indexOf(b));
+  // The newest replacement is asked, and then one worker of each node before any second one.
+  const byNode = Map.groupBy([zero.pod, ...others], ({ spec }) => spec.nodeName);
+  const ofEachNode = [...byNode.values()].map(([pod]) => pod!);
+  const witnesses = [...new Set([zero.pod, ...others.slice(0, 1), ...ofEachNode, ...others])].slice(0, maxWitnesses);
   const { metrics } = portsOf(jobSpec);
-  return {
-    uid,
-    attempt,
-    address,
-    port: publishedPort(zero.pod, metrics),
-    ...((!zero.state.ready || isRejoining) && { isStarting: true }),
-    ...(other?.status?.podIP && {
-      fallback: { address: other.status.podIP, port: publishedPort(other, metrics) },
-    }),
-  };
+  const workers = witnesses.map((pod) => ({
+    pod: pod.metadata.name,
+    address: pod.status!.podIP!,
+    port: publishedPort(pod, metrics),
+  }));
+  return { uid, attempt, workers, ...((!isUp(zero.state) || isRejoining) && { isStarting: true }) };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {
@@ -234,9 +272,6 @@ function networkPolicyActions({ networkPolicy }: Observed, job: Job): Action[] {
   return spec === undefined ? [] : [{ kind: 'patchNetworkPolicy', name: policy.metadata.name, patch: { spec } }];
 }
 
-/** Time for a worker to exit or become ready, and for its kubelet to report that. */
-const kubeletDelayMs = 10_000;
-
 function survivorsOf({ status }: Observed, { members }: Group) {
   return members.filter(({ pod }) => attemptOf(pod) !== status.attempt);
 }
@@ -246,10 +281,7 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
   const { recovery, attempt = 0 } = observed.status;
   if (recovery === undefined) return undefined;
   const survivors = survivorsOf(observed, group).map(({ pod }) => pod);
-  const addressOf = (pod: Pod) => {
-    const ip = pod.status?.podIP ?? '';
-    return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
-  };
+  const addressOf = (pod: Pod) => controlAddressOf(pod, job);
   const rank0 = survivors.find((pod) => indexOf(pod) === 0);
   const isFirst = index === Math.min(...replacedIn(recovery, attempt));
   return {
@@ -270,26 +302,4 @@ function rejoinProblem(observed: Observed, job: Job, group: Group): { message: s
   if (group.missing.length > 0 && !hasCurrentConfig(pod, job)) return { message: 'the spec has changed', leftMs: 0 };
   if (!survivors.some(({ state }) => state.kind === 'succeeded')) return undefined;
   return { message: 'other workers have already finished', leftMs: timeLeft('finished survivor', kubeletDelayMs) };
-}
-
-/** A worker that its peers have lost, but whose pod has not failed. Its exit code may still arrive within `leftMs`. */
-function unresponsiveWorker(
-  { lostPeer, status, nowMs, timeLeft }: Observed,
-  job: Job,
-  { members }: Group,
-): { termination: Termination; leftMs: number } | undefined {
-  // Workers name only one lost rank per attempt. The next rendezvous would wait for the others until their eviction.
-  const lost = isRecovering(status) ? members.find(({ pod }) => isOnLostNode(pod)) : undefined;
-  if (lost?.state.kind === 'running') {
-    const why = 'its node stopped reporting during a recovery';
-    return { termination: podTermination(lost.pod, 'unresponsive', 'NodeNotReady', why, nowMs), leftMs: 0 };
-  }
-  if (lostPeer === undefined || lostPeer.attempt !== status.attempt) return undefined;
-  const { rank, message } = lostPeer;
-  const pod = members.find((each) => indexOf(each.pod) === Math.floor(rank / job.spec.workers.processesPerWorker))?.pod;
-  if (pod === undefined) return undefined;
-  return {
-    termination: { ...podTermination(pod, 'unresponsive', 'Unresponsive', message, nowMs), rank },
-    leftMs: isOnLostNode(pod) ? 0 : timeLeft('unresponsive', kubeletDelayMs),
-  };
 }

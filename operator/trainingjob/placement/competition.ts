@@ -79,9 +79,9 @@ function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): bo
 }
 
 /** How many such pods fit on the node if it is empty. */
-export function capacityFor(pod: PodSpec, { metadata, spec, status }: Node): number {
-  const valueOf = (key: string) => (key === 'metadata.name' ? metadata.name : metadata.labels?.[key]);
-  if (spec?.unschedulable || !selects(pod, (requirement) => holds(requirement, valueOf(requirement.key)))) return 0;
+export function capacityFor(pod: PodSpec, node: Node): number {
+  const { spec, status } = node;
+  if (spec?.unschedulable || !selectsNode(pod, node)) return 0;
   const repels = (spec?.taints ?? []).some(
     (taint) =>
       taint.effect !== 'PreferNoSchedule' &&
@@ -99,7 +99,14 @@ export function capacityFor(pod: PodSpec, { metadata, spec, status }: Node): num
   return Math.floor(Math.min(...counts) + 1e-9);
 }
 
-function selects({ nodeSelector = {}, affinity }: PodSpec, isMet: (requirement: Requirement) => boolean): boolean {
+type Selectors = Pick<PodSpec, 'nodeSelector' | 'affinity'>;
+
+export function selectsNode(selectors: Selectors, { metadata }: Node): boolean {
+  const valueOf = (key: string) => (key === 'metadata.name' ? metadata.name : metadata.labels?.[key]);
+  return selects(selectors, (requirement) => holds(requirement, valueOf(requirement.key)));
+}
+
+function selects({ nodeSelector = {}, affinity }: Selectors, isMet: (requirement: Requirement) => boolean): boolean {
   const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
   return (
     Object.entries(nodeSelector).every(([key, value]) => isMet({ key, operator: 'In', values: [value] })) &&

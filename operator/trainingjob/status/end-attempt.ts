@@ -5,7 +5,7 @@ import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
-import { lossOf } from '../failure/lost-nodes.ts';
+import { lossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
 import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -58,19 +58,16 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   return { actions: [], status: next, events: [event, ...lowered.map((each) => warning(each.type, each.message))] };
 }
 
-/** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
-export const nodeVerdictMs = 60_000;
-
 /**
- * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of a silent worker
- * then turns out to be lost, this names it as the cause, and takes back the count.
+ * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of a silent or
+ * terminated worker then turns out to be lost, this names it as the cause, and takes back the count.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
   const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
     // The silence began shortly before the failure, and the node may be back by now.
     const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
-    if (kind === 'unresponsive') return lossOf(nodes, node, sinceMs);
+    if (kind === 'unresponsive' || kind === 'terminated') return lossOf(nodes, node, sinceMs);
     // Such a failure names a survivor. The silent pod is still there, since no kubelet confirms its deletion.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
     return peers.map(({ spec }) => lossOf(nodes, spec.nodeName, sinceMs)).find(Boolean);

@@ -8,7 +8,8 @@ import { ManualClock } from '../../kube/testing/manual-clock.ts';
 import { parseReport, ReportReader } from './progress.ts';
 
 const report: WorkerReport = { job: { uid: 'u', attempt: 2 }, step: 5, totalSteps: 10, engine: 'wasm' };
-const source = { uid: 'u', attempt: 2, address: '127.0.0.1', port: 0 };
+const rank0 = { pod: 'w0', address: '127.0.0.1', port: 0 };
+const source = { uid: 'u', attempt: 2, workers: [rank0] };
 
 describe('ReportReader', () => {
   let server: Server | undefined;
@@ -27,9 +28,9 @@ describe('ReportReader', () => {
       requests += 1;
       response.end(request.url === '/status' ? body : '');
     });
-    server.listen(0, source.address);
+    server.listen(0, rank0.address);
     await once(server, 'listening');
-    source.port = (server.address() as AddressInfo).port;
+    rank0.port = (server.address() as AddressInfo).port;
     return () => requests;
   };
 
@@ -73,13 +74,33 @@ describe('ReportReader', () => {
   it('ignores invalid and oversized responses', async () => {
     for (const body of ['<html>', '{}', `"${'x'.repeat(100_000)}"`]) {
       await serve(body);
-      const reports: string[] = [];
-      await poll(new ManualClock(), reports);
-      assert.deepEqual(reports, []);
+      await poll(new ManualClock(), []);
+      assert.equal(reader?.latest('n/vgg'), undefined);
       reader?.close();
       server?.closeAllConnections();
       await new Promise((resolve) => server?.close(resolve));
       server = undefined;
+    }
+  });
+
+  it('asks the other workers if rank 0 does not answer, and takes it for silent the second time', async () => {
+    const lostPeer = { rank: 0, message: 'rank 0 was silent' };
+    await serve(JSON.stringify({ ...report, lostPeer }));
+    const clock = new ManualClock();
+    let polled = Promise.withResolvers<void>();
+    reader = new ReportReader({ clock, onReport: () => polled.resolve() });
+    const closed = { ...rank0, port: 1 };
+    reader.follow('n/vgg', { ...source, workers: [closed, { ...rank0, pod: 'w1' }] });
+    for (const isSilent of [undefined, true]) {
+      polled = Promise.withResolvers();
+      clock.advance(5000);
+      await polled.promise;
+      const expected = [
+        { pod: 'w0', ...(isSilent && { isSilent }) },
+        { pod: 'w1', lostPeer },
+      ];
+      assert.partialDeepStrictEqual(reader.poll('n/vgg')?.testimonies, expected);
+      assert.equal(reader.poll('n/vgg')?.testimonies[0]?.isSilent, isSilent);
     }
   });
 

@@ -1,21 +1,26 @@
 import { isDeepStrictEqual } from 'node:util';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
 import type { ReportSource } from '../decision.ts';
+import type { Poll, Testimony } from '../failure/testimony.ts';
 import { attemptOf, indexOf, terminationMessageOf, workerState } from '../restart.ts';
 
 export interface ReportReaderOptions {
   clock: Clock;
-  /** Called after every new report of a job. */
+  /** Called after every new report or testimony of a job. */
   onReport: (key: string) => void;
 }
 
 interface Followed {
   source: ReportSource | undefined;
   latest: WorkerReport | undefined;
+  poll?: Poll | undefined;
+  /** The pods that did not answer the last poll. */
+  missed?: ReadonlySet<string> | undefined;
   cancel: () => void;
 }
 
@@ -29,7 +34,7 @@ const maxBytes = 64 * 1024;
 /**
  * Tracks the latest report of each job's rank 0: from `GET /status` while it runs, and then from its termination
  * message. Reports of another job or attempt are ignored. The latest report is kept until `forget`, since a finished
- * worker no longer responds.
+ * worker no longer responds. While rank 0 does not report that it trains, other workers are asked too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -44,6 +49,10 @@ export class ReportReader {
     return this.#followed.get(key)?.latest;
   }
 
+  poll(key: string): Poll | undefined {
+    return this.#followed.get(key)?.poll;
+  }
+
   /** The job and attempt of the last pod of rank 0 that exited with code 0. */
   success(key: string): { uid: string; attempt: number } | undefined {
     return this.#successes.get(key);
@@ -54,10 +63,10 @@ export class ReportReader {
     const known = this.#followed.get(key);
     if (isDeepStrictEqual(known?.source, source)) return;
     known?.cancel();
-    const followed: Followed = { source, latest: known?.latest, cancel: () => undefined };
+    const followed: Followed = { latest: undefined, ...known, source, cancel: () => undefined };
     this.#followed.set(key, followed);
     if (source !== undefined)
-      followed.cancel = this.#options.clock.after(0, () => void this.#poll(key, followed, source));
+      followed.cancel = this.#options.clock.after(0, () => void this.#ask(key, followed, source));
   }
 
   /**
@@ -77,7 +86,7 @@ export class ReportReader {
     if (report === undefined || (latest?.uid === source.uid && latest.attempt > source.attempt)) return;
     // The worker has exited, so any /status response in flight is older than this report.
     known?.cancel();
-    this.#followed.set(key, { source: known?.source, latest: report, cancel: () => undefined });
+    this.#followed.set(key, { source: undefined, ...known, latest: report, cancel: () => undefined });
   }
 
   forget(key: string): void {
@@ -90,32 +99,51 @@ export class ReportReader {
     for (const key of this.#followed.keys()) this.forget(key);
   }
 
-  async #poll(key: string, followed: Followed, source: ReportSource): Promise<void> {
-    const report =
-      (await readReport(source)) ?? (source.fallback && (await readReport({ ...source, ...source.fallback })));
+  async #ask(key: string, followed: Followed, source: ReportSource): Promise<void> {
+    const [rank0, ...others] = source.workers as [Worker, ...Worker[]];
+    const first = await askWorker(rank0, source.uid);
+    const report = first.report && parseReport(first.report, source);
+    const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
+    const answers = [
+      first,
+      ...(isTraining ? [] : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
+    ];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
-    followed.cancel = this.#options.clock.after(delayMs, () => void this.#poll(key, followed, source));
-    if (report === undefined || (source.isStarting === true && !isOfStartup(report))) return;
-    followed.latest = report;
-    this.#options.onReport(key);
+    followed.cancel = this.#options.clock.after(delayMs, () => void this.#ask(key, followed, source));
+
+    const testimonies = answers.map((answer) => testimonyOf(answer, followed));
+    const poll = { uid: source.uid, attempt: source.attempt, testimonies };
+    const isNewPoll = !isDeepStrictEqual(poll, followed.poll);
+    followed.poll = poll;
+    followed.missed = new Set(answers.flatMap(({ pod, hasAnswered }) => (hasAnswered ? [] : pod)));
+    const isAccepted = report !== undefined && (source.isStarting !== true || isOfStartup(report));
+    if (isAccepted) followed.latest = report;
+    if (isAccepted || isNewPoll) this.#options.onReport(key);
   }
 }
 
-/** Fetches a report. Returns undefined if the request fails or the report is not from this job and attempt. */
-async function readReport(source: ReportSource): Promise<WorkerReport | undefined> {
-  const response = await requestTelemetry({
-    host: source.address,
-    port: source.port,
-    path: '/status',
-    timeoutMs,
-    maxBytes,
-  });
-  try {
-    return response?.status === 200 ? parseReport(JSON.parse(response.body), source) : undefined;
-  } catch {
-    return undefined;
-  }
+type Worker = ReportSource['workers'][number];
+
+/** A worker that has nothing to report answers with 404. */
+interface Answer {
+  pod: string;
+  hasAnswered: boolean;
+  report?: WorkerReport | undefined;
+}
+
+async function askWorker({ pod, address, port }: Worker, uid: string): Promise<Answer> {
+  const response = await requestTelemetry({ host: address, port, path: '/status', timeoutMs, maxBytes });
+  const report = response?.status === 200 ? workerReport.safeParse(parseOptional(response.body)).data : undefined;
+  return { pod, hasAnswered: response !== undefined, report: report?.job.uid === uid ? report : undefined };
+}
+
+/** A busy worker may miss one poll, and its previous testimony then stands. */
+function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): Testimony {
+  if (hasAnswered)
+    return { pod, attempt: report?.job.attempt, lostPeer: report?.lostPeer, reachability: report?.reachability };
+  if (missed?.has(pod)) return { pod, isSilent: true };
+  return poll?.testimonies.find((previous) => previous.pod === pod) ?? { pod };
 }
 
 /** Parses a report. Returns undefined if it belongs to another job or attempt, or its step is out of range. */

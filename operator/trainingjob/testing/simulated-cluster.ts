@@ -7,6 +7,7 @@ import { mergeDiff } from '../../kube/merge-diff.ts';
 import { Store } from '../../kube/store.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
+import type { Poll, Testimony } from '../failure/testimony.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
 import { type Caches, type Observed, observe, type StoredJob } from '../observe.ts';
@@ -34,6 +35,7 @@ export class SimulatedCluster {
   /** Total amount by which the wall clock was set back. */
   setBackMs = 0;
   report: WorkerReport | undefined;
+  poll: Poll | undefined;
   /** Log of writes: action kinds with object names, and `status`. */
   readonly writes: string[] = [];
   readonly events: string[] = [];
@@ -48,6 +50,9 @@ export class SimulatedCluster {
   jobDefaults: JobDefaults | undefined;
   kueue: SimulatedKueue | undefined;
   nodes: Caches['nodes'];
+  volumes: Caches['volumes'];
+  /** What the last reconcile has asked of the controller. */
+  requested: Pick<Plan, 'reportSource' | 'requeueAfterMs'> = {};
   /** The success of rank 0 that the operator has seen in a watch event. */
   success: { uid: string; attempt: number } | undefined;
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
@@ -80,7 +85,13 @@ export class SimulatedCluster {
   }
 
   observe(): Observed | undefined {
-    return observe(key, this, this.report, this.nowMs, this.#delays.of(key), this.success);
+    return observe(
+      key,
+      this,
+      { report: this.report, poll: this.poll, success: this.success },
+      this.nowMs,
+      this.#delays.of(key),
+    );
   }
 
   plan(): Plan | undefined {
@@ -104,7 +115,9 @@ export class SimulatedCluster {
       if (action.kind === 'createPod') rejection ??= this.admitPod();
       if (action.kind !== 'createPod' || rejection === undefined) this.#perform(action);
     }
-    const { status, events } = planOutcome(observed, plan, rejection);
+    const outcome = planOutcome(observed, plan, rejection);
+    const { status, events } = outcome;
+    this.requested = { ...outcome, ...(plan.reportSource && { reportSource: plan.reportSource }) };
     const patch = mergeDiff(observed.written, status);
     if (patch === undefined) return plan.actions.length;
     if (left > 0 && this.job !== undefined) {
@@ -121,10 +134,17 @@ export class SimulatedCluster {
     throw new Error(`no convergence after ${limit} reconciles; last writes: ${this.writes.slice(-8).join(', ')}`);
   }
 
+  /** Sets what the workers have told the operator in the current attempt. Rank 0 is first. */
+  testify(...testimonies: Testimony[]): void {
+    const { attempt = 0 } = this.status;
+    this.poll = { uid: 'job-1', attempt, testimonies: testimonies.map((each) => ({ attempt, ...each })) };
+  }
+
   /** Forgets what the operator keeps only in memory. */
   restartOperator(): void {
     this.#delays.forget(key);
     this.success = undefined;
+    this.poll = undefined;
   }
 
   setClockBack(ms: number): void {
@@ -159,7 +179,7 @@ export class SimulatedCluster {
     this.change(name, {
       phase: 'Running',
       podIP: '127.0.0.9',
-      containerStatuses: [{ name: 'worker', ready, state: { running: {} } }],
+      containerStatuses: [{ name: 'worker', ready, started: true, state: { running: {} } }],
     });
   }
 
@@ -189,11 +209,20 @@ export class SimulatedCluster {
 
   /** Sets a pod's deletionTimestamp. {@link SimulatedCluster.remove} completes the deletion. */
   requestDeletion(name: string): void {
-    this.change(name, {}, { deletionTimestamp: new Date(this.nowMs).toISOString() });
+    const pod = this.pod(name);
+    const { deletionGracePeriodSeconds: _, ...metadata } = this.#withNewVersion(pod.metadata);
+    this.pods.put({ ...pod, metadata: { ...metadata, deletionTimestamp: new Date(this.nowMs).toISOString() } });
   }
 
   remove(name: string): void {
     this.pods.remove(this.pod(name));
+  }
+
+  /** Like the API server, only marks running pods and pods with finalizers for deletion. */
+  protected deletePod(name: string, graceSeconds?: number): void {
+    const { metadata, status } = this.pod(name);
+    if (metadata.finalizers?.length || (status?.phase === 'Running' && graceSeconds !== 0)) this.requestDeletion(name);
+    else this.remove(name);
   }
 
   #settings() {
@@ -236,11 +265,7 @@ export class SimulatedCluster {
         break;
       case 'deletePod':
         if (action.patch) this.#patchMetadata(action.name, action.patch);
-        // Like the API server: running pods and pods with finalizers are only marked for deletion.
-        if (this.pod(action.name).metadata.finalizers?.length) this.requestDeletion(action.name);
-        else if (this.pod(action.name).status?.phase === 'Running' && action.graceSeconds !== 0)
-          this.requestDeletion(action.name);
-        else this.remove(action.name);
+        this.deletePod(action.name, action.graceSeconds);
         break;
       case 'deleteJob':
         this.jobs.remove(this.job!);

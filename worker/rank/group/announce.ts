@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
+import type { Reachability } from '@hayate/crds/worker-config.ts';
 import { type Address, formatAddress } from '../../communication/transport/connector.ts';
 import type { Announcement } from '../../membership/generated/control.ts';
 import { localAddressFor } from '../../membership/hosts.ts';
@@ -7,6 +8,8 @@ import type { Announcements } from '../../membership/recovery/announcements.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
 
 const maxConcurrentCalls = 32;
+/** Keeps the report of a large job small. */
+const maxListedPeers = 16;
 
 export interface Announcer {
   credentials: Credentials;
@@ -16,28 +19,42 @@ export interface Announcer {
   coordinator: Address | undefined;
   /** Resolves to undefined if the name is unknown. */
   resolve: (peer: Address) => Promise<Address | undefined>;
+  /** Called after each call. The argument is undefined if all peers that have an address have answered. */
+  onReachability: (reachability: Reachability | undefined) => void;
 }
 
 /**
  * Announces an attempt to each peer until it has confirmed it and knows rank 0's address, which the announcer thus
- * learns too. Never rejects: the rendezvous reports missing ranks.
+ * learns too. A worker answers from its start, also while it compiles or loads, so the calls test the network. Never
+ * rejects: only the operator knows whether a peer that does not answer has started.
  * @param isNeeded whether a peer, given by its index, still needs the announcement
  */
 export async function announce(
-  { credentials, announcements, own, coordinator, resolve }: Announcer,
+  { credentials, announcements, own, coordinator, resolve, onReachability }: Announcer,
   peers: readonly Address[],
   signal: AbortSignal,
   isNeeded: (index: number) => boolean = () => true,
 ): Promise<void> {
-  const confirm = async (peer: Address) => {
-    const address = await resolve(peer);
-    if (address === undefined) return false;
+  const calls = new Map<string, { index: number; isAnswered: boolean }>();
+  const report = () => {
+    const listed = (matches: (each: { index: number; isAnswered: boolean }) => boolean) =>
+      [...calls].flatMap(([address, each]) => (matches(each) ? address : [])).slice(0, maxListedPeers);
+    // An earlier address of a peer that has answered since was stale.
+    const answered = new Set([...calls.values()].flatMap(({ index, isAnswered }) => (isAnswered ? index : [])));
+    const unreached = listed(({ index }) => !answered.has(index) && isNeeded(index));
+    onReachability(unreached.length === 0 ? undefined : { reached: listed(({ isAnswered }) => isAnswered), unreached });
+  };
+  const call = async (address: Address) => {
     const rank0 =
       coordinator && formatAddress({ ...coordinator, host: await localAddressFor(address, coordinator.host) });
-    const latest = await new RecoveryPeer(formatAddress(address), credentials).announce({
-      ...own,
-      rank0: rank0 ?? own.rank0,
-    });
+    return await new RecoveryPeer(formatAddress(address), credentials).announce({ ...own, rank0: rank0 ?? own.rank0 });
+  };
+  const confirm = async (index: number, peer: Address) => {
+    const address = await resolve(peer);
+    if (address === undefined) return false;
+    const latest = await call(address).catch(() => undefined);
+    calls.set(formatAddress(address), { index, isAnswered: latest !== undefined });
+    if (latest === undefined) return false;
     // A later attempt may have replaced this pod, so only the operator's list of survivors may invite it.
     if (latest.attempt === own.attempt) announcements.accept(latest);
     return latest.attempt >= own.attempt && latest.rank0 !== undefined;
@@ -46,11 +63,14 @@ export async function announce(
   const work = async () => {
     let waitMs = 100;
     for (let next = queue.shift(); next !== undefined && !signal.aborted; next = queue.shift()) {
-      if (!isNeeded(next[0]) || (await confirm(next[1]).catch(() => false))) continue;
+      const isDone = !isNeeded(next[0]) || (await confirm(...next).catch(() => false));
+      report();
+      if (isDone) continue;
       await sleep(waitMs);
       waitMs = Math.min(1.5 * waitMs, 1000);
       queue.push(next);
     }
   };
   await Promise.all(Array.from({ length: maxConcurrentCalls }, work));
+  onReachability(undefined);
 }

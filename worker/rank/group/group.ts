@@ -9,11 +9,12 @@ import { Member, type MemberOptions } from '../../membership/member.ts';
 import { heartbeatIntervalMs, protocolVersion } from '../../membership/quorum.ts';
 import { type Context, times } from '../context.ts';
 import { LinkCheck } from '../fabric/link-check.ts';
-import { announce } from './announce.ts';
+import { type Announcer, announce } from './announce.ts';
 import type { Retained } from './retained.ts';
 
 /** Those of the coordinator are called on rank 0 only. */
 export type GroupHandlers = CoordinatorHandlers &
+  Partial<Pick<Announcer, 'onReachability'>> &
   Pick<MemberOptions, 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
 
 type CoordinatorHandlers = Omit<CoordinatorOptions, 'group' | 'heartbeatMs' | 'helloMs' | 'clock'>;
@@ -84,7 +85,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
     ...handlers,
   });
   const closed = new AbortController();
-  void announceAttempt(context, retained, coordinator, closed.signal);
+  void announceAttempt(context, retained, { coordinator, member, handlers }, closed.signal);
   return {
     member,
     credentials,
@@ -120,12 +121,13 @@ async function findRank0(
 
 /**
  * A replacement invites the survivors. Rank 0 of a new group calls the workers that are late, because DNS may have
- * cached a stale or negative answer for its own name.
+ * cached a stale or negative answer for its own name. A worker that is late itself calls rank 0 and a neighbor, which
+ * tells whose connection is broken.
  */
 async function announceAttempt(
   { config, environment }: Context,
   { credentials, announcements, control }: Retained,
-  coordinator: Coordinator | undefined,
+  { coordinator, member, handlers }: Pick<Group, 'coordinator' | 'member'> & { handlers: GroupHandlers },
   signal: AbortSignal,
 ): Promise<void> {
   const { job, rank, replacement, processesPerWorker } = config;
@@ -136,14 +138,18 @@ async function announceAttempt(
     own: { ...announcements.latest, attempt: job.attempt, rank, rank0: replacement?.rank0 },
     coordinator: coordinator && { host: environment.podIp, port: control.port },
     resolve: resolver(environment.hostsFile),
+    onReachability: handlers.onReachability ?? (() => {}),
   };
   if (replacement !== undefined) return await announce(announcer, replacement.survivors.map(parseAddress), signal);
-  if (coordinator === undefined || announcer.own.groupAttempt !== job.attempt) return;
-  await sleep(times.announceAfterMs);
-  await announce(
-    announcer,
-    config.peers.map(parseAddress),
-    signal,
-    (worker) => !coordinator.hasJoined(worker * processesPerWorker),
-  );
+  if (announcer.own.groupAttempt !== job.attempt) return;
+  if (coordinator !== undefined) {
+    await sleep(times.announceAfterMs);
+    const isLate = (worker: number) => !coordinator.hasJoined(worker * processesPerWorker);
+    return await announce(announcer, config.peers.map(parseAddress), signal, isLate);
+  }
+  await sleep(times.callNeighborAfterMs, undefined, { ref: false });
+  const worker = rank / processesPerWorker;
+  const neighbor = (worker % (config.peers.length - 1)) + 1;
+  const peers = config.peers.filter((_, index) => index === 0 || (index === neighbor && index !== worker));
+  await announce(announcer, peers.map(parseAddress), signal, () => !member.hasJoined);
 }

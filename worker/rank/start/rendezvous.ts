@@ -203,7 +203,8 @@ export async function rendezvous(
       ...common,
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
-      identity: { ...common.identity, baseFiles: shared.identity?.baseFiles },
+      // Rank 0 compares the identity of this rank's snapshots with its own, and the first batch differs by rank.
+      identity: shared.identity ?? common.identity,
       history: shared.history,
       warnings: shared.warnings ?? [],
     };

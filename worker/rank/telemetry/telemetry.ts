@@ -9,6 +9,7 @@ import {
   isOfStartup,
   type Network,
   onlyEvaluates,
+  type Reachability,
   type StartupPhase,
   type Straggler,
   type Transfer,
@@ -94,6 +95,7 @@ export class Telemetry {
   readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
+  #unreached: { reachability: Reachability; warnAtMs: number } | undefined;
   /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
@@ -155,6 +157,17 @@ export class Telemetry {
     if (rank !== undefined) this.#lostPeer = { rank, message };
   }
 
+  /** Tells the operator whom this worker cannot reach, and logs that if it lasts. */
+  recordReachability(reachability: Reachability | undefined): void {
+    const { clock, log } = this.#context;
+    const warnAtMs = this.#unreached?.warnAtMs ?? clock() + times.warnAfterMs;
+    const isDue = clock() >= warnAtMs;
+    this.#unreached = reachability && { reachability, warnAtMs: isDue ? Infinity : warnAtMs };
+    if (reachability === undefined || !isDue) return;
+    const { reached, unreached } = reachability;
+    log.warn(`cannot reach the workers at ${unreached.join(', ')}; calls have reached ${reached.join(', ') || 'none'}`);
+  }
+
   memorySnapshotTaken(step: number, pauseSeconds: number): void {
     this.#metrics.memorySnapshot(step, pauseSeconds);
   }
@@ -162,8 +175,10 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), lostPeer: this.#lostPeer };
     const remaining = remainingSeconds(this.#run, this.#context.clock());
+    const reachability = this.#ready ? undefined : this.#unreached?.reachability;
     const report = {
       ...workerReport(this.#run),
+      ...(reachability && { reachability }),
       ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
       ...this.#phases.status,
@@ -171,6 +186,7 @@ export class Telemetry {
       ...(this.#saving && { saving: this.#saving }),
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
     };
+    if (reachability !== undefined) return report;
     const knowsLength = report.totalSteps > 0 || onlyEvaluates(this.#context.config);
     return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }

@@ -1,0 +1,124 @@
+/*
+ * Finds the worker that has lost contact with its group, although its pod has not failed. Both ends of a broken
+ * connection accuse each other, so no single witness is believed. See docs/design/operator-and-recovery.md.
+ */
+import { publishedPort } from '@hayate/crds/host-ports.ts';
+import type { Pod } from '../../kube/core.ts';
+import type { Job } from '../desired/labels.ts';
+import type { Observed } from '../observe.ts';
+import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from '../restart.ts';
+import type { Testimony } from './testimony.ts';
+
+/** Time for a worker to exit or become ready, and for its kubelet to report that. */
+export const kubeletDelayMs = 10_000;
+/** How long two started workers may fail to connect. It outlasts the 30 s for which DNS caches an address. */
+const connectMs = 40_000;
+
+/** `from` has no contact with `to`. */
+interface Accusation {
+  from: Pod;
+  to: Pod;
+  message: string;
+  /** Set if they had been connected. */
+  lostRank?: number;
+}
+
+/** The `ip:port` at which its peers call a worker. */
+export function controlAddressOf(pod: Pod, job: Job): string {
+  const ip = pod.status?.podIP ?? '';
+  return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
+}
+
+/** The failure that ends the attempt if nothing changes within `leftMs`, such as the arrival of an exit code. */
+export function unresponsiveWorker(
+  observed: Observed,
+  job: Job,
+  members: readonly Pod[],
+): { termination: Termination; leftMs: number } | undefined {
+  const { nowMs, timeLeft } = observed;
+  const testimonyOf = (pod: Pod) => observed.testimonies.find((each) => each.pod === pod.metadata.name);
+  const losses = lossesOfPeers(observed, job, members, testimonyOf);
+  const accusations = losses.length > 0 ? losses : failedCalls(observed, job, members, testimonyOf);
+  if (accusations.length === 0) return undefined;
+
+  const { pod, isCertain } = suspectOf(accusations, testimonyOf);
+  const against = accusations.find(({ to }) => to === pod);
+  const { message } = against ?? accusations.find(({ from }) => from === pod)!;
+  const reason = losses.length > 0 ? 'Unresponsive' : 'Unreachable';
+  const explained = isCertain ? message : `${message}; the workers accuse each other, so no node is blamed`;
+  const termination = {
+    ...podTermination(pod, 'unresponsive', reason, explained, nowMs),
+    ...(against?.lostRank !== undefined && { rank: against.lostRank }),
+    ...(!isCertain && { node: undefined }),
+  };
+  const leftMs =
+    losses.length > 0 ? timeLeft('unresponsive', kubeletDelayMs) : timeLeft(`reach ${pod.metadata.name}`, connectMs);
+  return { termination, leftMs };
+}
+
+type TestimonyOf = (pod: Pod) => Testimony | undefined;
+
+function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf) {
+  return members.flatMap((from): Accusation[] => {
+    const { lostPeer, attempt } = testimonyOf(from) ?? {};
+    if (lostPeer === undefined || attempt !== status.attempt) return [];
+    const to = members.find((pod) => indexOf(pod) === Math.floor(lostPeer.rank / job.spec.workers.processesPerWorker));
+    return to === undefined ? [] : [{ from, to, message: lostPeer.message, lostRank: lostPeer.rank }];
+  });
+}
+
+/** Only the operator knows whether a worker that does not answer has started, or is still pulling its image. */
+function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf): Accusation[] {
+  const started = members.filter(hasStarted);
+  const podsAt = (addresses: readonly string[]) =>
+    started.filter((pod) => addresses.includes(controlAddressOf(pod, job)));
+  const calls = started.flatMap((from): Accusation[] => {
+    const { reachability, attempt } = testimonyOf(from) ?? {};
+    if (reachability === undefined || attempt !== status.attempt) return [];
+    const unreached = podsAt(reachability.unreached);
+    return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
+  });
+  // A survivor calls nobody. It may be slow to leave the old attempt, so its word only confirms that of another.
+  const waiting = started.filter((pod) => (testimonyOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
+  const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
+  const missedCalls = waiting.flatMap((from) =>
+    replacements
+      .filter((to) => testimonyOf(to)?.isSilent || calls.some((call) => call.from === to && call.to === from))
+      .map((to) => ({ from, to, message: `it has started, but has not reached ${from.metadata.name}; ${advice}` })),
+  );
+  return [...calls, ...missedCalls];
+}
+
+const advice = 'check the pod network of the nodes, and that no NetworkPolicy separates the workers';
+
+function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly Pod[]): string {
+  const names = (pods: readonly Pod[]) => pods.map(({ metadata }) => metadata.name).join(', ');
+  const contrast = reached.length === 0 ? '' : `, but reaches ${names(reached)}`;
+  return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
+}
+
+/** The first of these that tells two workers apart decides. Among equals, rank 0 is kept, since it has the volume. */
+function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf): { pod: Pod; isCertain: boolean } {
+  const evidenceAgainst = (pod: Pod) => {
+    const { isSilent = false, reachability } = testimonyOf(pod) ?? {};
+    const disputes = accusations.filter(({ from, to }) => from === pod || to === pod);
+    const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
+    // The workers of another node share their view of the network, so they have one vote.
+    const votes = opponents.map(({ spec, metadata }) =>
+      spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
+    );
+    const reachesNobody = !reachability?.reached.length;
+    const isUncontested = accusations.every(({ from }) => from !== pod);
+    return [Number(isSilent), new Set(votes).size, Number(reachesNobody), Number(isUncontested)];
+  };
+  const candidates = [...new Set(accusations.flatMap(({ from, to }) => [from, to]))].map((pod) => ({
+    pod,
+    evidence: evidenceAgainst(pod),
+  }));
+  type Candidate = (typeof candidates)[number];
+  const compare = (a: Candidate, b: Candidate) =>
+    b.evidence.map((each, at) => each - a.evidence[at]!).find((difference) => difference !== 0) ?? 0;
+  const [first, second] = candidates.sort((a, b) => compare(a, b) || indexOf(b.pod) - indexOf(a.pod));
+  const isTied = second !== undefined && compare(first!, second) === 0;
+  return { pod: first!.pod, isCertain: !isTied || testimonyOf(first!.pod)?.isSilent === true };
+}

@@ -1,0 +1,22 @@
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+
+/** What the operator has learned about a worker's contact with its peers by asking it. */
+export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability'> {
+  pod: string;
+  /** The worker has not answered twice in a row. */
+  isSilent?: boolean | undefined;
+  /** The attempt of its report. A survivor stays in the old one until a replacement has called it. */
+  attempt?: number | undefined;
+}
+
+/** The latest answers of a job's workers. Rank 0 is first. */
+export interface Poll {
+  uid: string;
+  attempt: number;
+  testimonies: readonly Testimony[];
+}
+
+/** Whether the group still trains as far as the operator knows, which it also assumes before its first poll. */
+export function seemsToTrain(testimonies: readonly Testimony[]): boolean {
+  return testimonies[0]?.isSilent !== true && testimonies.every(({ lostPeer }) => lostPeer === undefined);
+}

@@ -1,0 +1,34 @@
+/*
+ * Finds a volume that keeps a pod from all nodes. The scheduler reports only the first reason for which it rejects a
+ * node, so it does not mention the volume while the other nodes are full.
+ */
+import type { PersistentVolume, Pod } from '../../kube/core.ts';
+import { lossOf } from '../failure/lost-nodes.ts';
+import type { Observed } from '../observe.ts';
+import { selectsNode } from './competition.ts';
+
+/** `namespace/name` of the claim to which a volume is bound. */
+export function claimKeyOf({ spec }: PersistentVolume): string | undefined {
+  return spec?.claimRef && `${spec.claimRef.namespace}/${spec.claimRef.name}`;
+}
+
+/** The name of a claim of the pod whose volume can be attached only to nodes that are lost, or that the pod avoids. */
+export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string | undefined {
+  if (nodes === undefined) return undefined;
+  const isOutOfReach = ({ spec }: PersistentVolume) => {
+    const required = spec?.nodeAffinity?.required;
+    if (required === undefined) return false;
+    const affinity = { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } };
+    return !nodes
+      .list()
+      .some(
+        (node) => selectsNode({ affinity }, node) && selectsNode(pod.spec, node) && !lossOf(nodes, node.metadata.name),
+      );
+  };
+  const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
+  return claims.find((name) => {
+    // A released volume still names its former claim.
+    const candidates = volumes?.indexed(`${pod.metadata.namespace}/${name}`) ?? [];
+    return candidates.length > 0 && candidates.every(isOutOfReach);
+  });
+}

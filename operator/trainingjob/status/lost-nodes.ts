@@ -1,0 +1,52 @@
+/** Tells the user which nodes the job has lost. */
+import type { Failure } from '@hayate/crds/trainingjob.ts';
+import { conditionOf, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
+import type { Plan } from '../decision.ts';
+import { isOfLostNode, lossOf, nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import type { Observed } from '../observe.ts';
+
+/** The failures since the job last trained. One that a kubelet has dated may be a little older than that. */
+function failuresOfOutage({ status }: Observed): Failure[] {
+  if (isTrue(status, 'Running')) return [];
+  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeVerdictMs);
+}
+
+/** A sentence for each lost node on which the job has a pod, or whose loss it has not yet recovered from. */
+function describeLostNodes(observed: Observed): string[] {
+  const { pods, nodes } = observed;
+  const failures = failuresOfOutage(observed).filter(isOfLostNode);
+  const losses = [...pods.map((pod) => nodeLossOf(pod, nodes)), ...failures.map(({ node }) => lossOf(nodes, node))];
+  return [...new Set(losses.flatMap((loss) => loss?.message ?? []))].sort();
+}
+
+/** Why the job lacks nodes that it had. The workers notice that before Kubernetes does. */
+export function describeMissingNodes(observed: Observed): string[] {
+  const lost = describeLostNodes(observed);
+  const [latest] = failuresOfOutage(observed);
+  const isSilent = latest?.class === 'unresponsive' && latest.node !== undefined;
+  return lost.length === 0 && isSilent ? [`the worker on node ${latest.node} has stopped responding`] : lost;
+}
+
+/** Sets the condition NodeLost, with an event for each node that it did not name before. */
+export function withLostNodesReported(observed: Observed, plan: Plan): Plan {
+  const before = conditionOf(observed.status, 'NodeLost');
+  const lost = isFinished(plan.status) ? [] : describeLostNodes({ ...observed, status: plan.status });
+  if (observed.deleting || (lost.length === 0 && before?.status !== 'True')) return plan;
+  const named = [...lost.slice(0, maxNamedNodes), ...(lost.length > maxNamedNodes ? ['more nodes are lost'] : [])];
+  const condition =
+    lost.length === 0
+      ? ({ status: false, reason: 'Resolved', message: 'the job no longer waits for a lost node' } as const)
+      : ({ status: true, reason: 'NodeLost', message: named.join('; ') } as const);
+  const added = named.filter((message) => !before?.message.includes(message));
+  return {
+    ...plan,
+    status: withConditions(plan.status, observed.identity.generation, observed.nowMs, [
+      { type: 'NodeLost', ...condition },
+    ]),
+    events: [...added.map((message) => warning('NodeLost', message)), ...plan.events],
+  };
+}
+
+/** As many as the message of a condition has room for. */
+const maxNamedNodes = 6;
