@@ -4,10 +4,10 @@ import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './c
 import type { Plan, PlanSettings } from './decision.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
-import { isShrinking, withElasticSize } from './elastic/resize.ts';
-import { withoutStaleStandbyPods, withStandbyPods } from './elastic/standby.ts';
-import { withKueue, withKueueWhileIgnored } from './kueue/admission.ts';
-import { withOutcomeFinalizer } from './kueue/finalizer.ts';
+import { isShrinking, resizeIfDue } from './elastic/resize.ts';
+import { deleteStaleStandbyPods, createStandbyPods } from './elastic/standby.ts';
+import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
+import { keepOutcome } from './kueue/finalizer.ts';
 import { newlyAdmittedPods } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
@@ -16,31 +16,89 @@ import {
   prepareAttempt,
   rejectSpec,
   suspend,
-  withDeadline,
+  enforceDeadline,
 } from './phases/between-attempts.ts';
 import { imageOf, planAttempt } from './phases/in-attempt.ts';
-import { withGang } from './placement/membership.ts';
-import { withYielding } from './placement/yielding.ts';
+import { joinGang } from './placement/membership.ts';
+import { yieldIfBlocking } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
-import { withLostNodesReported } from './status/lost-nodes.ts';
+import { reportLostNodes } from './status/lost-nodes.ts';
 import { withGoodput, workerWarningEvents } from './status/status.ts';
 
-/**
- * Pure planner for a TrainingJob. A job is in one of four states: finished, suspended, between attempts (attempt 0,
- * Suspended, or restarts.nextTime set), or in attempt N. The start of an attempt is persisted in the status before its
- * pods are created, and its end before they are deleted. An operator crash between two writes therefore loses no
- * failure cause, restart count or attempt number.
- */
-export function planJob(observed: Observed, settings: PlanSettings): Plan {
-  return withoutStaleStandbyPods(observed, withOutcomeFinalizer(observed, planSpec(observed, settings)));
+/** What a job with a valid spec is doing. {@link stateOf} has the order in which these apply. */
+type JobState = 'Finished' | 'FinishedWhileStopping' | 'Suspended' | 'BetweenAttempts' | 'InAttempt';
+
+interface Planning {
+  observed: Observed;
+  job: Job;
+  settings: PlanSettings;
 }
 
-function planSpec(observed: Observed, settings: PlanSettings): Plan {
+/** A stage amends the plan of those before it, or replaces it. */
+interface Stage {
+  /** By default, it applies in every state. */
+  states?: readonly JobState[];
+  amend: (plan: Plan, planning: Planning) => Plan;
+}
+
+/** The first plan assumes a job of a fixed size that has the cluster to itself. A later stage overrules an earlier. */
+const stages: Readonly<Record<string, Stage>> = {
+  standbyPods: {
+    states: ['InAttempt'],
+    amend: (plan, { observed, job, settings }) => createStandbyPods(observed, job, plan, imageOf(job, settings)),
+  },
+  gang: {
+    states: ['InAttempt'],
+    amend: (plan, { observed, job, settings: { gangs = [] } }) =>
+      gangs.reduce((joined, gang) => joinGang(observed, job, joined, gang), plan),
+  },
+  overdueCheckpoint: {
+    states: ['InAttempt'],
+    amend: (plan, { observed }) => warnOfOverdueCheckpoint(plan, observed.status),
+  },
+  deadline: {
+    states: ['BetweenAttempts', 'InAttempt'],
+    amend: (plan, { observed, job }) => enforceDeadline(observed, job, plan),
+  },
+  size: {
+    amend: (plan, { observed, job, settings: { kueue } }) =>
+      resizeIfDue(observed, job, plan, kueue && newlyAdmittedPods(observed, kueue)),
+  },
+  queue: {
+    amend: (plan, { observed, job, settings: { kueue, workerImage } }) =>
+      kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
+  },
+};
+
+/** These stages follow, and also apply to a job that the operator otherwise leaves alone. */
+const cleanupStages = [keepOutcome, deleteStaleStandbyPods];
+
+/** These stages follow the plan's actions, and change only the status and the events. */
+const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, countGoodput];
+
+/**
+ * Pure planner for a TrainingJob. The start of an attempt is persisted in the status before its pods are created, and
+ * its end before they are deleted. An operator crash between two writes therefore loses no failure cause, restart count
+ * or attempt number.
+ */
+export function planJob(observed: Observed, settings: PlanSettings): Plan {
+  const plan = planIgnoredJob(observed, settings) ?? planValidJob(observed, observed.job!, settings);
+  return cleanupStages.reduce((amended, stage) => stage(observed, amended), plan);
+}
+
+/** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
+export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
+  const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
+  return outcomeStages.reduce((amended, stage) => stage(observed, amended), executed);
+}
+
+/** The plan for a job that is being deleted, is invalid, or still needs its defaults. Undefined for any other. */
+function planIgnoredJob(observed: Observed, settings: PlanSettings): Plan | undefined {
   const { job, status } = observed;
   const ignoring = (plan: Plan, cause: string) =>
-    settings.kueue ? withKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
+    settings.kueue ? obeyKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
   if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
@@ -48,40 +106,59 @@ function planSpec(observed: Observed, settings: PlanSettings): Plan {
   if (settings.jobDefaults !== undefined && status.defaults === undefined && isNew)
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
   if (job === undefined) return rejecting(observed.problems);
-  const isStopped = isFinished(status) || job.spec.suspend;
-  const problem = isStopped
-    ? undefined
-    : (serviceAccountProblem(job, settings.serviceAccount) ??
-      (settings.hasSharedVolume ? undefined : sharedStorageProblem(job)));
-  if (problem !== undefined) return rejecting([problem]);
-  const current = isStopped ? observed : { ...observed, status: withLostNodesExcused(observed, job) };
-  const admitted = settings.kueue && newlyAdmittedPods(current, settings.kueue);
-  const plan = withElasticSize(current, job, planPhase(current, job, settings), admitted);
-  return settings.kueue ? withKueue(current, job, plan, settings.kueue, settings.workerImage) : plan;
+  if (isFinished(status) || job.spec.suspend) return undefined;
+  const storageProblem = settings.hasSharedVolume ? undefined : sharedStorageProblem(job);
+  const problem = serviceAccountProblem(job, settings.serviceAccount) ?? storageProblem;
+  return problem === undefined ? undefined : rejecting([problem]);
 }
 
-function planPhase(observed: Observed, job: Job, settings: PlanSettings): Plan {
+function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan {
+  const isStopped = isFinished(stored.status) || job.spec.suspend;
+  const observed = isStopped ? stored : { ...stored, status: withLostNodesExcused(stored, job) };
+  const planning = { observed, job, settings };
+  const state = stateOf(planning);
+  return Object.values(stages)
+    .filter(({ states }) => states?.includes(state) ?? true)
+    .reduce((plan, { amend }) => amend(plan, planning), firstPlan(state, planning));
+}
+
+function stateOf({ observed, job }: Planning): JobState {
   const { status } = observed;
-  if (isFinished(status)) return cleanUp(observed, job);
-  if (isBetweenAttempts(status) && hasSucceededWhileStopping(observed)) return succeed(observed, job);
-  if (job.spec.suspend) return suspend(observed, job);
-  if (isBetweenAttempts(status)) return withDeadline(observed, job, prepareAttempt(observed, job));
-  let plan = withStandbyPods(observed, job, planAttempt(observed, job, settings), imageOf(job, settings));
-  for (const gang of settings.gangs ?? []) plan = withGang(observed, job, plan, gang);
-  return withDeadline(observed, job, withOverdueEvent(plan, status));
+  if (isFinished(status)) return 'Finished';
+  if (isBetweenAttempts(status) && hasSucceededWhileStopping(observed)) return 'FinishedWhileStopping';
+  if (job.spec.suspend) return 'Suspended';
+  return isBetweenAttempts(status) ? 'BetweenAttempts' : 'InAttempt';
 }
 
-/** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
-export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
-  const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
-  const yielding = withYielding(observed, executed, isShrinking({ ...observed, status: executed.status }));
-  const outcome = withLostNodesReported(observed, yielding);
-  const events = [...workerWarningEvents(observed.status, outcome.status), ...outcome.events];
-  return { ...outcome, events, status: withGoodput(observed, outcome.status) };
+function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan {
+  switch (state) {
+    case 'Finished':
+      return cleanUp(observed, job);
+    case 'FinishedWhileStopping':
+      return succeed(observed, job);
+    case 'Suspended':
+      return suspend(observed, job);
+    case 'BetweenAttempts':
+      return prepareAttempt(observed, job);
+    case 'InAttempt':
+      return planAttempt(observed, job, settings);
+  }
 }
 
-function withOverdueEvent(plan: Plan, before: TrainingJobStatus): Plan {
+function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   const overdue = conditionOf(plan.status, 'CheckpointOverdue');
   if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
+}
+
+function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {
+  return yieldIfBlocking(observed, plan, isShrinking({ ...observed, status: plan.status }));
+}
+
+function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
+  return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
+}
+
+function countGoodput(observed: Observed, plan: Plan): Plan {
+  return { ...plan, status: withGoodput(observed, plan.status) };
 }

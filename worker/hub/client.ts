@@ -8,7 +8,7 @@ import { nameOf, readAtMost } from '../io/http.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
 import { HttpFile, HttpStatusError, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
-import { withDeadline } from '../storage/retry.ts';
+import { enforceDeadline } from '../storage/retry.ts';
 import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
 import { isCommit } from './revisions.ts';
 
@@ -157,7 +157,7 @@ export class HubClient {
       const response = await requests.get(url, this.#headers);
       status = response.status;
       if (status === 200) {
-        const body = await withDeadline(readAtMost(response.body, maxResponseBytes), () => apiTimeoutMs);
+        const body = await enforceDeadline(readAtMost(response.body, maxResponseBytes), () => apiTimeoutMs);
         const { data } = schema.safeParse(parseBoundedJson(String(body)));
         if (data === undefined) throw new Error('its response is not that of the Hub');
         return data;

@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { constants, type Stats, type StatsFs } from 'node:fs';
 import { type FileHandle, lstat, mkdir, open, readdir, rename, rmdir, statfs, unlink } from 'node:fs/promises';
 import path from 'node:path';
-import { withDeadline, withRetries } from './retry.ts';
+import { enforceDeadline, withRetries } from './retry.ts';
 import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
@@ -186,7 +186,7 @@ export class FileSystemStorage implements Storage {
   }
 
   #timed<T>(call: Promise<T>): Promise<T> {
-    return withDeadline(call, this.#options.timeoutMs);
+    return enforceDeadline(call, this.#options.timeoutMs);
   }
 
   #retry<T>(location: string, operation: () => Promise<T>): Promise<T> {

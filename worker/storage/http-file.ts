@@ -3,7 +3,7 @@ import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { type Headers, type HttpResponse, httpGet, nameOf, type Redirect } from '../io/http.ts';
 import { RequestError } from '../io/network.ts';
 import { ProgramError, textOf } from '../program/program-error.ts';
-import { withDeadline } from './retry.ts';
+import { enforceDeadline } from './retry.ts';
 
 export interface RetryPolicy {
   /** Consecutive requests without progress. */
@@ -54,9 +54,9 @@ export class TimedRequests implements Disposable {
 
   /** See {@link httpGet}. */
   async get(url: URL, headers: Headers, known?: Redirect): Promise<HttpResponse> {
-    const response = await withDeadline(httpGet(url, headers, this.#abort.signal, known), this.#timeoutMs);
+    const response = await enforceDeadline(httpGet(url, headers, this.#abort.signal, known), this.#timeoutMs);
     const chunks = response.body[Symbol.asyncIterator]();
-    const next = () => withDeadline(chunks.next(), this.#timeoutMs);
+    const next = () => enforceDeadline(chunks.next(), this.#timeoutMs);
     return { ...response, body: { [Symbol.asyncIterator]: () => ({ next }) } };
   }
 

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /** Rejects with `ETIMEDOUT` if `operation` takes too long. `timeoutMs` is read again when it expires. */
-export async function withDeadline<T>(operation: Promise<T>, timeoutMs: () => number): Promise<T> {
+export async function enforceDeadline<T>(operation: Promise<T>, timeoutMs: () => number): Promise<T> {
   const expired = Promise.withResolvers<never>();
   let waitedMs = 0;
   let timer: NodeJS.Timeout | undefined;

@@ -2,7 +2,7 @@ import type { Agent } from 'node:http';
 import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
 import type { NodeHttpHandler } from '@smithy/node-http-handler';
 import { agentFor, RequestError, settingsAdvice } from '../io/network.ts';
-import { withDeadline, withRetries } from './retry.ts';
+import { enforceDeadline, withRetries } from './retry.ts';
 import type { StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
@@ -35,7 +35,7 @@ export class S3Requests {
   /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
   async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
     const { timeoutMs, onRetry } = this.#options;
-    const timed: RequestAttempt['timed'] = (step) => withDeadline(step, timeoutMs);
+    const timed: RequestAttempt['timed'] = (step) => enforceDeadline(step, timeoutMs);
     const attempt = async () => {
       this.#client ??= createClient(this.#config);
       const s3 = await this.#client;

@@ -19,7 +19,7 @@ const maxMessageLength = 1024;
  * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.
  * @param admitted the number of pods in an admission of Kueue that the job has not used yet
  */
-export function withElasticSize(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
+export function resizeIfDue(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
   const isElastic = job.maxReplicas !== undefined && !job.spec.suspend;
   const next = isElastic ? withSizeDecision(observed, job, plan, admitted) : withFullSizeRestored(observed, job, plan);
   return isFinished(next.status) ? withFinalSize(observed, job, next) : next;

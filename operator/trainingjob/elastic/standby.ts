@@ -24,7 +24,7 @@ const retryMs = 60_000;
 const pauseMs = 3_600_000;
 
 /** Adds the creation of the standby pods to the plan of a running attempt. */
-export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
+export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
   const { replicas } = job.spec.workers;
   const existing = new Set(observed.standby.map(({ metadata }) => metadata.name));
@@ -38,7 +38,7 @@ export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image:
 }
 
 /** Standby pods outlast the end of their attempt, so that no other pod takes their nodes before the next one starts. */
-export function withoutStaleStandbyPods(observed: Observed, plan: Plan): Plan {
+export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;
   const avoided = avoidedBy(observed, job).join();

@@ -79,7 +79,7 @@ interface Queueing {
  * Lets a job run only while Kueue admits its Workload, and keeps that Workload up to date. `plan` is what the job would
  * do without a queue. See docs/design/operator-and-recovery.md.
  */
-export function withKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
+export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
   if (isFinished(plan.status)) return adding(plan, finishWorkload(observed, job, workload));
@@ -121,7 +121,7 @@ function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Wo
  * its workers, and without them the job holds no quota.
  * @param cause why the job cannot run
  */
-export function withKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
+export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
   const { identity, status, pods, nowMs } = observed;
   if (conditionOf(status, 'Admitted') === undefined || kueue.workloads.availability !== 'served') return plan;
   const workload = kueue.workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);

@@ -18,7 +18,7 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
  * or no longer awaited. The job may finish within the grace period. If a restarting operator missed that, the job
  * would queue for all its GPUs only to report its result.
  */
-export function withOutcomeFinalizer(observed: Observed, plan: Plan): Plan {
+export function keepOutcome(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
   // A plan that finishes the job has not stored that yet, so the finalizer stays until the next reconcile.

@@ -127,7 +127,7 @@ function waitingConditions(status: TrainingJobStatus): DesiredCondition[] {
 const maxRequeueMs = 86_400_000;
 
 /** Enforces `spec.activeDeadlineSeconds`. A plan that finishes the job takes precedence, so that no result is lost. */
-export function withDeadline(observed: Observed, job: Job, plan: Plan): Plan {
+export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan {
   const seconds = job.spec.activeDeadlineSeconds;
   const { startTime } = observed.status;
   if (seconds === undefined || startTime === undefined || isFinished(plan.status)) return plan;

@@ -9,7 +9,7 @@ import { restartWithoutPodGroup } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
 
 /** Puts the pods that `plan` creates into the job's group, or withholds them while the job cannot be submitted. */
-export function withGang(observed: Observed, job: Job, plan: Plan, { scheduler, api }: GangIntegration): Plan {
+export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, api }: GangIntegration): Plan {
   if (isFinished(plan.status) || plan.status.restarts?.nextTime !== undefined) return plan;
   const members = observed.pods.filter(isActive);
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);

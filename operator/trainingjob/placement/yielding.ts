@@ -19,7 +19,7 @@ const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_0
  * See docs/design/operator-and-recovery.md.
  * @param needsItsPods the job is about to shrink, and then trains on the pods that it has
  */
-export function withYielding(observed: Observed, planned: Plan, needsItsPods = false): Plan {
+export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods = false): Plan {
   const { job, pods, stored } = observed;
   if (observed.deleting) return planned;
   const active = pods.filter(isActive);

@@ -29,7 +29,7 @@ export function describeMissingNodes(observed: Observed): string[] {
 }
 
 /** Sets the condition NodeLost, with an event for each node that it did not name before. */
-export function withLostNodesReported(observed: Observed, plan: Plan): Plan {
+export function reportLostNodes(observed: Observed, plan: Plan): Plan {
   const before = conditionOf(observed.status, 'NodeLost');
   const lost = isFinished(plan.status) ? [] : describeLostNodes({ ...observed, status: plan.status });
   if (observed.deleting || (lost.length === 0 && before?.status !== 'True')) return plan;
