@@ -1,13 +1,14 @@
 /** Applies the decisions of decide.ts to the plan of an elastic job. */
-import { describeResize, type ElasticStatus, maxElasticEntries, type Resize } from '@hayate/crds/elastic.ts';
+import { describeResize, type ElasticStatus, type ExcludedSize, maxElasticEntries, type Resize } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, hasGivenUp, isBetweenAttempts, isFinished, isTrue, normal, warning } from '../conditions.ts';
 import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { usableSizes } from '../desired/size.ts';
 import type { Observed } from '../observe.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
-import { decideSize, type SizeChange } from './decide.ts';
+import { decideSize, type SizeChange, sizeInsteadOf } from './decide.ts';
 import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
@@ -28,23 +29,23 @@ export function resizeIfDue(observed: Observed, job: Job, plan: Plan, admitted: 
 /** Resizes the job once the delay of {@link decideSize} is over. Until then, `plan` applies. */
 function withSizeDecision(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
   const report = (next: Plan) => withSizeReported(observed, job, next);
-  const afterExclusion = observedWithNewExclusion(observed, job, plan);
-  const current = afterExclusion ?? observed;
-  const decision = decideSize(sizeFacts(current, job, admitted));
+  const exclusion = newExclusion(observed, job, plan);
+  if (exclusion !== undefined) return report(leaveFailedSize(observed, job, plan, exclusion));
+
+  const decision = decideSize(sizeFacts(observed, job, admitted));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
   // A job that would release its pods, because it cannot get them all, continues on them instead.
   const releasesPods = endsAttempt && hasGivenUp(plan.status);
-  if (releasesPods && decision.state === 'Short') return report(resize(current, job, decision));
-  // Any other end of the attempt or the job takes precedence over a resize, unless the size has caused it.
-  const hasFailedForSize = afterExclusion !== undefined;
-  if ((endsAttempt || isFinished(plan.status)) && !hasFailedForSize) return plan;
+  if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
+  // Any other end of the attempt or the job takes precedence over a resize.
+  if (endsAttempt || isFinished(plan.status)) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
   // The name includes the size, so that the delay starts again when the target changes, but not when its length does.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const leftMs = decision.afterMs + observed.timeLeft(timer, 0);
   if (leftMs > 0) return waking(report(plan), leftMs);
-  return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(current, job, decision));
+  return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(observed, job, decision));
 }
 
 /** Whether the job is about to train on the pods that it has, so that it need not yield them. */
@@ -64,24 +65,25 @@ function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   return withSizeReported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
 }
 
-/**
- * If `plan` reacts to a failure that a reduced size has caused, returns the state in which that size is excluded. The
- * failure is then recorded, but not counted.
- */
-function observedWithNewExclusion(observed: Observed, job: Job, { status: planned }: Plan): Observed | undefined {
-  const { status } = observed;
+/** The current size, if it is a reduced one and has caused the failure to which `plan` reacts. */
+function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan): ExcludedSize | undefined {
   const { replicas } = job.spec.workers;
-  const { failures = [] } = planned;
-  const [latest] = failures;
+  const latest = planned.failures?.[0];
   if (latest === undefined || latest.attempt !== status.attempt || isBetweenAttempts(status)) return undefined;
   if (replicas === job.maxReplicas || conditionOf(planned, 'Failed')?.reason === 'FailurePolicy') return undefined;
   const triesSmallerPlan = planned.memoryRetries?.[0]?.attempt === status.attempt;
-  if (triesSmallerPlan) return undefined;
-  const exclusion = exclusionAfter(latest, replicas);
-  if (exclusion === undefined) return undefined;
+  return triesSmallerPlan ? undefined : exclusionAfter(latest, replicas);
+}
+
+/** Replaces the restart or failure in `plan` with a resize. The failure is recorded, but not counted. */
+function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: ExcludedSize): Plan {
+  const { status } = observed;
+  const { replicas, minReplicas = replicas } = job.spec.workers;
   const excluded = [exclusion, ...(status.elastic?.excluded ?? [])].slice(0, maxElasticEntries);
   const elastic = { resizes: [], ...status.elastic, replicas, excluded };
-  return { ...observed, status: { ...status, failures, elastic } };
+  const recorded = { ...status, failures: plan.status.failures!, elastic };
+  const to = sizeInsteadOf(replicas, usableSizes(minReplicas, job.maxReplicas!, excluded));
+  return resize({ ...observed, status: recorded }, job, { state: 'Excluded', to, afterMs: 0 });
 }
 
 /** Ends the attempt, whose workers save a checkpoint when their pods are deleted. This is not a restart. */

@@ -286,18 +286,33 @@ function policyNote({ workload, policy, requested, queue }: Queueing): string {
 
 function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
   const { observed, job, kueue } = queueing;
-  const { plan, update, note = '' } = onUsableNodes(observed, job, workload, planned);
+  const { plan, statusPatch, note = '' } = onUsableNodes(observed, job, workload, planned);
   const message = `admitted by ClusterQueue ${workload.status?.admission?.clusterQueue}${note}${policyNote(queueing)}`;
   const actions = plan.actions.map(
     (action): Action =>
       action.kind === 'createPod' ? { ...action, pod: withAdmission(action.pod, workload, kueue) } : action,
   );
-  const readiness = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
-  // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
-  const write =
-    updatePolicy(queueing) ?? patchStatus(workload, readiness ?? update ?? reclaimSurplus(observed, job, workload));
   const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
-  return adding(admitted, [...ungate(observed.pods, workload), ...write]);
+  // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
+  return adding(admitted, [...ungate(observed.pods, workload), ...nextWrite(queueing, workload, plan, statusPatch)]);
+}
+
+/**
+ * An admitted Workload gets one write per reconcile, because each names the version that it changes. That write
+ * triggers the next reconcile, so the order only decides what Kueue learns first.
+ * @param placementPatch asks for other nodes, or gives back the admission
+ */
+function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placementPatch: object | undefined): Action[] {
+  const { observed, job } = queueing;
+  // The priority decides whether Kueue preempts the job, and where it queues it after any of the other writes.
+  const policyChange = updatePolicy(queueing);
+  if (policyChange !== undefined) return policyChange;
+  // Kueue's timeout runs until it learns that the pods are ready.
+  const readinessPatch = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
+  if (readinessPatch !== undefined) return patchStatus(workload, readinessPatch);
+  if (placementPatch !== undefined) return patchStatus(workload, placementPatch);
+  // Only other jobs wait for the quota that a shrunken job does not use.
+  return patchStatus(workload, reclaimSurplus(observed, job, workload));
 }
 
 /**

@@ -26,7 +26,7 @@ const pinnedWaitMs = 30_000;
 /** What the job does next, a patch of its Workload's status, and a remark for the condition Admitted. */
 interface Step {
   plan: Plan;
-  update?: object | undefined;
+  statusPatch?: object | undefined;
   note?: string;
 }
 
@@ -59,19 +59,19 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   const waiting = withoutNextAttempt(observed, plan);
   switch (placement.state) {
     case 'GivenUp':
-      return { plan: waiting, update: returnAdmission(observed, workload) };
+      return { plan: waiting, statusPatch: returnAdmission(observed, workload) };
     case 'Outgrown':
-      return { plan: waiting, update: evict(workload, 'Resized', 'the job asks for more pods', observed.nowMs) };
+      return { plan: waiting, statusPatch: evict(workload, 'Resized', 'the job asks for more pods', observed.nowMs) };
     case 'Unpinned':
       return { plan: giveUpIfUnschedulable(observed, job, plan) };
     case 'Replacing':
       return awaitReplacement(observed, job, workload, waiting, placement.replacement);
     case 'Moved': {
       const { actions } = removePods(observed, job, placement.pods);
-      return { plan: { ...waiting, actions }, update: placement.cleanup };
+      return { plan: { ...waiting, actions }, statusPatch: placement.cleanup };
     }
     case 'Pinned':
-      return { plan: failIfUnschedulable(observed, job, plan), update: placement.cleanup };
+      return { plan: failIfUnschedulable(observed, job, plan), statusPatch: placement.cleanup };
   }
 }
 
@@ -148,10 +148,10 @@ function awaitReplacement(
   const { status, nowMs } = observed;
   const note = `; Kueue is replacing node ${node}`;
   const leftMs = isOwnRequest ? ownRequestLeftMs(observed, job, workload) : recheckAfterMs(job, workload);
-  if (leftMs > 0) return { plan: waking(waiting, leftMs), update: request, note };
+  if (leftMs > 0) return { plan: waking(waiting, leftMs), statusPatch: request, note };
   const hasRecurringFaults = nodesWithRecurringFaults(status, nowMs).includes(node);
   if (!hasRecurringFaults) return { plan: allowAvoidedNodes(observed, job, [node]) };
-  return { plan: waiting, update: evict(workload, 'NodeFailures', `node ${node} was not replaced`, nowMs), note };
+  return { plan: waiting, statusPatch: evict(workload, 'NodeFailures', `node ${node} was not replaced`, nowMs), note };
 }
 
 const answerTimeoutMs = (job: Job) => job.spec.limits.startupSeconds * 1000;
