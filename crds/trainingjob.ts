@@ -352,6 +352,7 @@ export const trainingJobStatus = z.object({
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
   credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
+  workerImage: z.string().max(1024).optional().describe('The image of workers whose template names none.'),
   compilation: z
     .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
     .optional()

@@ -146,6 +146,13 @@ describe('planJob: progress', () => {
     });
   });
 
+  it('keeps the image of its workers in the status once they are deleted', () => {
+    const cluster = runningCluster();
+    cluster.edit({ suspend: true });
+    cluster.reconcile();
+    assert.equal(cluster.status.workerImage, 'w:1');
+  });
+
   it('writes progress at most every 15 s, and immediately on completion', () => {
     const cluster = runningCluster();
     cluster.report = report(1);

@@ -5,18 +5,18 @@ import type { Plan, PlanSettings } from './decision.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
-import { deleteStaleStandbyPods, createStandbyPods } from './elastic/standby.ts';
+import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
 import { keepOutcome } from './kueue/finalizer.ts';
 import { newlyAdmittedPods } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
   cleanUp,
+  enforceDeadline,
   hasSucceededWhileStopping,
   prepareAttempt,
   rejectSpec,
   suspend,
-  enforceDeadline,
 } from './phases/between-attempts.ts';
 import { imageOf, planAttempt } from './phases/in-attempt.ts';
 import { joinGang } from './placement/membership.ts';
@@ -70,6 +70,7 @@ const stages: Readonly<Record<string, Stage>> = {
     amend: (plan, { observed, job, settings: { kueue, workerImage } }) =>
       kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
   },
+  image: { amend: recordImage },
 };
 
 /** These stages follow, and also apply to a job that the operator otherwise leaves alone. */
@@ -149,6 +150,14 @@ function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   const overdue = conditionOf(plan.status, 'CheckpointOverdue');
   if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
+}
+
+/** `hayate export` reads the job's volume with its image, also after its pods are gone. */
+function recordImage(plan: Plan, { observed, job, settings }: Planning): Plan {
+  const { attempt = 0, workerImage } = plan.status;
+  const isCurrent = workerImage !== undefined && attempt === observed.status.attempt;
+  if (attempt === 0 || isCurrent) return plan;
+  return { ...plan, status: { ...plan.status, workerImage: imageOf(job, settings) } };
 }
 
 function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {

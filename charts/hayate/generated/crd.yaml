@@ -923,6 +923,10 @@ versions:
                   certificateSha256:
                     type: string
                     maxLength: 64
+              workerImage:
+                type: string
+                description: The image of workers whose template names none.
+                maxLength: 1024
               compilation:
                 type: object
                 description: "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed."

@@ -17,6 +17,7 @@ import { dirname, join } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '@hayate/operator/kube/core.ts';
+import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError } from '@hayate/operator/kube/exec.ts';
 import { digestState } from '@hayate/worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
@@ -247,7 +248,11 @@ describe('hayate export', () => {
       },
     });
     assert.ok(checked.ok);
-    return { ...checked.job, metadata: { name: 'vgg', namespace: 'vision', uid: 'u' } } as TrainingJob;
+    return {
+      ...checked.job,
+      metadata: { name: 'vgg', namespace: 'vision', uid: 'u' },
+      status: { workerImage: 'w:1' },
+    } as TrainingJob;
   }
 
   it('finds the checkpoints of a finished job on a volume that its pods share', () => {
@@ -291,12 +296,15 @@ describe('hayate export', () => {
         list: async () => ({ items: [worker] }),
         create: async (_: unknown, pod: Pod) => readers.set(pod.metadata.name, { ...pod, status: readerStatus }) && pod,
         get: async (_: unknown, __: string, name: string) => readers.get(name),
-        delete: async (_: unknown, __: string, name: string) => readers.delete(name),
+        delete: async (_: unknown, __: string, name: string) => {
+          if (!readers.delete(name)) throw new ApiError(404, 'NotFound', `pods "${name}" not found`);
+        },
       } as unknown as Parameters<typeof openVolume>[0];
       let execsLeft = workerExecs;
       const exec = async (pod: { name: string }, [command]: readonly string[]) => {
         const isWorker = pod.name === worker.metadata.name;
-        if (isWorker && execsLeft-- <= 0) throw new ExecError('Unexpected server response: 500');
+        const isGone = isWorker ? execsLeft-- <= 0 : !readers.has(pod.name);
+        if (isGone) throw new ExecError('Unexpected server response: 500');
         if (command === 'false') throw new ExecError('exit code 1');
         return Buffer.from(isWorker ? 'worker' : 'reader');
       };
@@ -315,11 +323,20 @@ describe('hayate export', () => {
         assert.equal(readers.size, 0);
       });
 
+    it('replaces a reader pod that is lost, and does not fail if one is lost after the last read', async () => {
+      const { readers, run, close } = await open(persistent(), 0);
+      for (let loss = 0; loss < 2; loss++) {
+        assert.equal(await run('dd'), 'reader');
+        readers.clear();
+      }
+      await close();
+    });
+
     it('names an image that the reader pod cannot pull, and deletes the pod', async () => {
       const state = { waiting: { reason: 'ErrImagePull', message: 'no such host' } };
       const status = { phase: 'Pending', containerStatuses: [{ name: 'reader', state }] };
       const { readers, run, close } = await open(persistent(), 0, status);
-      await assert.rejects(run('dd'), /did not start: ErrImagePull: no such host; check that .* busybox:stable$/);
+      await assert.rejects(run('dd'), /did not start: ErrImagePull: no such host; check that .* w:1$/);
       assert.equal(readers.size, 0);
       await close();
     });

@@ -7,6 +7,7 @@ import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { type Container, type Pod, podResource } from '@hayate/operator/kube/core.ts';
+import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import {
   checkpointsPersistent,
   volumeAt,
@@ -19,15 +20,17 @@ import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find.ts';
 
-const startSeconds = 120;
+/** How long a reader may wait for a node, and how long in all, since a new node must pull the worker's image. */
+const schedulingSeconds = 120;
+const startSeconds = 600;
+/** A reader on a spot node may be lost, but one that keeps dying would do so again. */
+const maxReaders = 3;
 const readerLifetimeSeconds = 24 * 3600;
 /**
  * A large export takes hours, but the reader of a killed CLI must release the volume. It exits after 30 idle minutes.
  */
 const untilIdle =
   'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
-/** Fallback image if the job sets none and its pods are gone. Only the operator knows the default worker image. */
-const imageWithShell = 'busybox:stable';
 /** A CPU or memory quota rejects pods without requests and limits. */
 const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { cpu: '1', memory: '256Mi' } };
 
@@ -44,7 +47,7 @@ type PodClient = Pick<KubeClient, 'list' | 'get' | 'create' | 'delete'>;
 
 /**
  * Gives access to the checkpoint volume of a job until `close`. Commands run in worker 0 while it is alive, and
- * afterwards in a temporary reader pod. A command may run twice, so it must only read.
+ * afterwards in a temporary reader pod, which is replaced if it is lost. A command may run twice, so it must only read.
  * @throws CommandError or ApiError
  */
 export async function openVolume(
@@ -61,33 +64,43 @@ export async function openVolume(
   }
   const runIn = ({ metadata, spec }: Pod, command: readonly string[]) =>
     exec({ namespace, name: metadata.name, container: spec.containers[0]?.name ?? defaultWorkerName }, command);
-  // Only an exec shows that the worker is alive, because the kubelet reports its exit seconds later.
-  const isWorkerAlive = () =>
-    runIn(worker, ['true']).then(
+  // Only an exec shows that a pod is alive, because the kubelet reports its exit seconds later.
+  const isAlive = (pod: Pod) =>
+    runIn(pod, ['true']).then(
       () => true,
       () => false,
     );
   const isPersistent = checkpointsPersistent(worker, job.spec.checkpoint).status;
-  let reader = isRunning ? undefined : startReader(client, job, worker);
-  await reader;
-  return {
-    async run(command) {
-      if (reader !== undefined) return runIn(await reader, command);
-      try {
-        return await runIn(worker, command);
-      } catch (error) {
-        if (!isPersistent || (await isWorkerAlive())) throw error;
-        reader ??= startReader(client, job, worker);
-        return runIn(await reader, command);
-      }
-    },
-    async close() {
-      // A reader that did not start is already deleted, and `run` has thrown its error.
-      const started = await reader?.catch(() => undefined);
-      if (started)
-        await client.delete(podResource, namespace, started.metadata.name, { uid: started.metadata.uid as string });
-    },
+  const replace = async (lost: Pod) => {
+    // The pod would keep the volume attached to its node.
+    if (lost !== worker) await deleteReader(client, lost);
+    return await startReader(client, job, worker);
   };
+  let current = isRunning ? Promise.resolve(worker) : startReader(client, job, worker);
+  let readers = isRunning ? 0 : 1;
+  await current;
+  const run: Run = async (command) => {
+    const used = current;
+    const pod = await used;
+    try {
+      return await runIn(pod, command);
+    } catch (error) {
+      if (!isPersistent || (await isAlive(pod))) throw error;
+      // Another command may have replaced the pod meanwhile.
+      if (current === used) {
+        if (readers >= maxReaders) throw error;
+        readers += 1;
+        current = replace(pod);
+      }
+      return await run(command);
+    }
+  };
+  const close = async () => {
+    // A reader that did not start is already deleted, and `run` has thrown its error.
+    const last = await current.catch(() => worker);
+    if (last !== worker) await deleteReader(client, last);
+  };
+  return { run, close };
 }
 
 /**
@@ -134,8 +147,8 @@ async function workerOf(client: PodClient, job: TrainingJob): Promise<Pod> {
 }
 
 /** Reconstructs worker 0 to find its volumes: a finished job's pods are deleted when their node is removed. */
-export function reconstructWorker({ metadata: { name, namespace, uid }, spec }: TrainingJob): Pod {
-  const pod = desiredPod({ name, namespace, uid, generation: 1, spec }, 0, 1, imageWithShell);
+export function reconstructWorker({ metadata: { name, namespace, uid }, spec, status }: TrainingJob): Pod {
+  const pod = desiredPod({ name, namespace, uid, generation: 1, spec }, 0, 1, status?.workerImage ?? '');
   const { securityContext, ...rest } = pod.spec;
   const asWorker = { ...pod, spec: { ...rest, securityContext: { runAsUser: 1000, ...securityContext } } };
   return withCheckpointVolume(asWorker, 0, spec.checkpoint);
@@ -180,16 +193,28 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
 /** @throws CommandError, after deleting the pod, if it does not start */
 async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Promise<Pod> {
   const { namespace } = job.metadata;
+  if (!worker.spec.containers[0]?.image) {
+    const advice = 'wait until it has started, or upgrade the operator, which records the image in status.workerImage';
+    throw new CommandError('BadInput', `job ${job.metadata.name} has no pod, and its image is not known; ${advice}`);
+  }
   let pod = await client.create<Pod>(podResource, readerPod(job, worker, randomBytes(3).toString('hex')));
-  const { name, uid } = pod.metadata;
+  const { name } = pod.metadata;
   for (let seconds = 0; seconds < startSeconds; seconds++) {
     pod = await client.get<Pod>(podResource, namespace, name);
     if (pod.status?.phase === 'Running') return pod;
     if (pod.status?.phase === 'Failed' || stuckContainer(pod) !== undefined) break;
+    if (seconds >= schedulingSeconds && pod.spec.nodeName === undefined) break;
     await sleep(1000);
   }
-  await client.delete(podResource, namespace, name, { uid: uid as string });
+  await deleteReader(client, pod);
   throw new CommandError('BadInput', `checkpoint reader pod ${name} did not start: ${startProblemOf(pod)}`);
+}
+
+/** The pod may have disappeared with its node. */
+async function deleteReader(client: PodClient, { metadata: { namespace = '', name, uid = '' } }: Pod): Promise<void> {
+  await client.delete(podResource, namespace, name, { uid }).catch((error: unknown) => {
+    if (!isNotFound(error) && !isConflict(error)) throw error;
+  });
 }
 
 function startProblemOf(pod: Pod): string {

@@ -1,5 +1,11 @@
 /** Applies the decisions of decide.ts to the plan of an elastic job. */
-import { describeResize, type ElasticStatus, type ExcludedSize, maxElasticEntries, type Resize } from '@hayate/crds/elastic.ts';
+import {
+  describeResize,
+  type ElasticStatus,
+  type ExcludedSize,
+  maxElasticEntries,
+  type Resize,
+} from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, hasGivenUp, isBetweenAttempts, isFinished, isTrue, normal, warning } from '../conditions.ts';
