@@ -1,4 +1,4 @@
-import { createHash } from 'node:crypto';
+import { subtle } from 'node:crypto';
 import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 import { joinLocation } from '../storage/location.ts';
@@ -179,8 +179,9 @@ async function readVerified(
 ): Promise<Float32Array> {
   const data = buffer.subarray(0, block.end - block.first);
   await readBlock(block, data);
-  if (createHash('sha256').update(data).digest('hex') !== block.sha256)
-    throw new CorruptError(`checksum mismatch in ${block.label}`);
+  // Web Crypto hashes on another thread.
+  const digest = Buffer.from(await subtle.digest('SHA-256', data as Float32Array<ArrayBuffer>)).toString('hex');
+  if (digest !== block.sha256) throw new CorruptError(`checksum mismatch in ${block.label}`);
   const { first, end } = overlap(block, range);
   return data.subarray(first - block.first, end - block.first);
 }

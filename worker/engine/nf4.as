@@ -1,4 +1,4 @@
-// AssemblyScript. The inner loop of `quantizeNf4` in nf4.ts, which describes the format.
+// AssemblyScript. The inner loops of nf4.ts, which describes the format.
 
 const blockBytes: usize = 4 * 64;
 
@@ -25,6 +25,18 @@ export function quantize(values: usize, blocks: u32, midpoints: usize, maxima: u
       const nibbles = i32x4.mul(v128.or(low, i32x4.shl(high, 16)), i32x4(1, 0x10, 0x100, 0x1000));
       const pairs = i64x2.extract_lane(nibbles, 0) | i64x2.extract_lane(nibbles, 1);
       store<u32>(codes, <u32>(pairs | (pairs >>> 32)));
+    }
+  }
+}
+
+/** The inverse of `quantize`. `levels` are the 16 float32 values of the codes. */
+export function dequantize(values: usize, blocks: u32, levels: usize, maxima: usize, codes: usize): void {
+  for (let block: u32 = 0; block < blocks; block++, maxima += 4) {
+    const absmax = load<f32>(maxima);
+    for (const end = values + blockBytes; values < end; values += 8, codes++) {
+      const pair: usize = load<u8>(codes);
+      store<f32>(values, absmax * load<f32>(levels + 4 * (pair & 15)));
+      store<f32>(values, absmax * load<f32>(levels + 4 * (pair >>> 4)), 4);
     }
   }
 }

@@ -11,7 +11,7 @@ describe('quantizeNf4', () => {
       // Later blocks are smaller, so that a value left over from an earlier one would change their scale.
       const values = Float32Array.from({ length }, (_, at) => (at >> 6 === 1 ? 0 : (random() - 0.5) / (1 + (at >> 6))));
       let absmax = 0;
-      dequantizeNf4(quantizeNf4(values), [length, 1]).forEach((actual, at) => {
+      dequantizeNf4(quantizeNf4(values), new Float32Array(length)).forEach((actual, at) => {
         if (at % nf4BlockSize === 0) absmax = Math.max(...values.subarray(at, at + nf4BlockSize).map(Math.abs));
         const least = Math.min(...nf4Levels.map((level) => Math.abs(level * absmax - values[at]!)));
         assert.ok(Math.abs(Math.abs(actual - values[at]!) - least) <= 1e-6 * absmax);

@@ -45,6 +45,7 @@ export function nf4Runs(elements: number, first: number, end: number): { from: n
 interface Kernel {
   memory: { buffer: ArrayBuffer };
   quantize: (values: number, blocks: number, midpoints: number, maxima: number, codes: number) => void;
+  dequantize: (values: number, blocks: number, levels: number, maxima: number, codes: number) => void;
 }
 
 /** Node's type declarations lack it. */
@@ -57,41 +58,48 @@ let kernel: Kernel | undefined;
 /** They fit into the kernel's one page of memory. */
 const blocksPerCall = 128;
 
-/** @param values `[outputs, inputs]` */
-export function quantizeNf4(values: Float32Array): Float32Array {
+/** The kernel, and views of its memory. `table` is copied to `tableAt`. */
+function kernelWith(table: Float32Array) {
   kernel ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(nf4Wasm, 'base64'))).exports;
   const { buffer } = kernel.memory;
-  const input = new Float32Array(buffer, 0, blocksPerCall * nf4BlockSize);
-  const maxima = new Uint32Array(buffer, input.byteLength, blocksPerCall);
+  const floats = new Float32Array(buffer, 0, blocksPerCall * nf4BlockSize);
+  const maxima = new Uint32Array(buffer, floats.byteLength, blocksPerCall);
   const codes = new Uint32Array(buffer, maxima.byteOffset + maxima.byteLength, blocksPerCall * nf4WordsPerBlock);
-  const midpointsAt = codes.byteOffset + codes.byteLength;
-  new Float32Array(buffer, midpointsAt).set(midpoints);
+  const tableAt = codes.byteOffset + codes.byteLength;
+  new Float32Array(buffer, tableAt).set(table);
+  return { ...kernel, floats, maxima, codes, tableAt };
+}
 
+/** @param values `[outputs, inputs]` */
+export function quantizeNf4(values: Float32Array): Float32Array {
+  const { quantize, floats, maxima, codes, tableAt } = kernelWith(midpoints);
   const blocks = nf4Blocks([values.length]);
   const packed = new Uint32Array(nf4Shape([values.length])[0]!);
   for (let first = 0; first < blocks; first += blocksPerCall) {
     const part = values.subarray(first * nf4BlockSize, (first + blocksPerCall) * nf4BlockSize);
     const count = nf4Blocks([part.length]);
-    input.fill(0, part.length).set(part);
-    kernel.quantize(input.byteOffset, count, midpointsAt, maxima.byteOffset, codes.byteOffset);
+    floats.fill(0, part.length).set(part);
+    quantize(floats.byteOffset, count, tableAt, maxima.byteOffset, codes.byteOffset);
     packed.set(maxima.subarray(0, count), first);
     packed.set(codes.subarray(0, count * nf4WordsPerBlock), blocks + first * nf4WordsPerBlock);
   }
   return new Float32Array(packed.buffer);
 }
 
-/** Returns the values in the order of `shape`, which for a matrix is that of TensorFlow.js, `[inputs, outputs]`. */
-export function dequantizeNf4(packed: Float32Array, shape: readonly number[]): Float32Array {
-  const values = dequantizeBlocks(packed, elementsOf(shape));
-  return isStack(shape) ? values : transposeMatrix(values, shape[1]!);
-}
-
-/** The inverse of {@link quantizeNf4}. */
-export function dequantizeBlocks(packed: Float32Array, elements: number): Float32Array {
-  const codes = new Uint32Array(packed.buffer, packed.byteOffset + 4 * nf4Blocks([elements]));
-  const values = new Float32Array(elements);
-  for (let at = 0; at < values.length; at++)
-    values[at] = nf4Levels[(codes[at >>> 3]! >>> (4 * (at & 7))) & 15]! * packed[Math.floor(at / nf4BlockSize)]!;
+/** The inverse of {@link quantizeNf4}. Fills and returns `values`. */
+export function dequantizeNf4(packed: Float32Array, values: Float32Array): Float32Array {
+  const { dequantize, floats, maxima, codes, tableAt } = kernelWith(nf4Levels);
+  const words = new Uint32Array(packed.buffer, packed.byteOffset, packed.length);
+  const blocks = nf4Blocks([values.length]);
+  for (let first = 0; first < blocks; first += blocksPerCall) {
+    const part = values.subarray(first * nf4BlockSize, (first + blocksPerCall) * nf4BlockSize);
+    const count = nf4Blocks([part.length]);
+    const codesAt = blocks + first * nf4WordsPerBlock;
+    maxima.set(words.subarray(first, first + count));
+    codes.set(words.subarray(codesAt, codesAt + count * nf4WordsPerBlock));
+    dequantize(floats.byteOffset, count, tableAt, maxima.byteOffset, codes.byteOffset);
+    part.set(floats.subarray(0, part.length));
+  }
   return values;
 }
 

@@ -2,7 +2,7 @@ import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../checkpoint/frozen.ts';
-import { chunkBytes } from '../checkpoint/state-buffer.ts';
+import { roundToHalves, widenBfloat16 } from '../engine/host-kernels.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
@@ -12,8 +12,15 @@ import { withOverrides } from '../hugging-face/overrides.ts';
 import { isOfExperts, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
-import { loadTensor, type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
-import { partOf, transposed, withLowRankUpdate, withLowRankUpdates, withRows } from '../model-files/weight-edits.ts';
+import { loadTensor, type ModelTensor } from '../model-files/source-tensor.ts';
+import {
+  buffered,
+  partOf,
+  transposed,
+  withLowRankUpdate,
+  withLowRankUpdates,
+  withRows,
+} from '../model-files/weight-edits.ts';
 import {
   copiedFiles,
   exportsAdapter,
@@ -27,7 +34,6 @@ import {
 } from '../program/pretrained.ts';
 import { StorageError } from '../storage/storage-error.ts';
 import { modelCard, modelCardName } from './model-card.ts';
-import { isRepresentable } from './rounding.ts';
 import {
   type Dtype,
   type ExportedTensor,
@@ -180,9 +186,10 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 /** Tests the first values, since a weight that was stored in float32 has hardly any that a 16-bit type represents. */
 async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
   if (dtype === 'float32') return true;
-  for await (const chunk of valuesOf(tensor, { first: 0, end: Math.min(2 ** 14, elementsOf(tensor.shape)) }))
-    if (!isRepresentable(chunk, dtype)) return false;
-  return true;
+  const values = await loadTensor(partOf(tensor, 0, [Math.min(2 ** 14, elementsOf(tensor.shape))]));
+  const halves = roundToHalves(values, dtype);
+  const rounded = dtype === 'bfloat16' ? widenBfloat16(halves, values.slice()) : new Float16Array(halves.buffer);
+  return values.every((value, at) => Object.is(value, rounded[at]));
 }
 
 /**
@@ -228,47 +235,28 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
 
 const inPyTorchOrder = (tensor: ModelTensor) => ('data' in tensor ? undefined : tensor.inPyTorchOrder);
 
-/** Holds at most one weight in memory at a time, and streams experts. */
+/** The values of a weight in the order of its entries in the state dict. */
+function inStateDictOrder(mapping: WeightMapping, tensor: ModelTensor, entryCount: number): ModelTensor {
+  const { layout } = mapping;
+  const [experts = 1, ...matrix] = tensor.shape;
+  if (layout === 'interleaved') return transposed({ ...tensor, shape: [experts, elementsOf(matrix)] });
+  if (layout === 'transposed') return inPyTorchOrder(tensor) ?? transposed(tensor);
+  return entryCount > 1 ? buffered(tensor) : tensor;
+}
+
+/** Only a weight that must be transposed is held in memory, while it is written. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
   const entries = stateDictEntries(mapping, tensor.shape);
-  const isTransposed = mapping.layout === 'transposed';
-  const [experts = 1, ...matrix] = tensor.shape;
+  const ordered = inStateDictOrder(mapping, tensor, entries.length);
   let end = 0;
-  const converted = entries.map((entry, at): ModelTensor => {
-    if (mapping.layout === 'interleaved')
-      return { ...transposed({ ...tensor, shape: [experts, elementsOf(matrix)] }), ...entry };
-    if (!isTransposed && entries.length === 1) return { ...tensor, ...entry };
-    if (isOfExperts(mapping)) return { ...partOf(tensor, at * elementsOf(entry.shape), entry.shape), ...entry };
-    const firstOutput = end;
-    end += entry.shape[0] as number;
-    const stored = inPyTorchOrder(tensor);
-    if (stored) return { ...partOf(stored, firstOutput * elementsOf(entry.shape.slice(1)), entry.shape), ...entry };
-    async function* chunks() {
-      const values = await loadTensor(tensor);
-      const [outputs = 1, ...rest] = entry.shape;
-      const outputsPerChunk = Math.ceil(chunkBytes / 4 / elementsOf(rest));
-      for (let at = 0; at < outputs; at += outputsPerChunk)
-        yield transposeOutputs(values, firstOutput + at, [Math.min(outputsPerChunk, outputs - at), ...rest]);
-    }
-    return { ...entry, chunks };
+  const converted = entries.map((entry): ModelTensor => {
+    const first = end;
+    end += elementsOf(entry.shape);
+    return { ...partOf(ordered, first, entry.shape), ...entry };
   });
   // PyTorch expects this counter, but reads it only if the momentum is None.
   const counters = mapping.keys
     .filter((key) => key.endsWith('.running_var'))
     .map((key) => ({ name: key.replace(/\w+$/, 'num_batches_tracked'), shape: [], data: Float32Array.of(0) }));
   return [...converted, ...counters];
-}
-
-/** Converts a range of the outputs of `[…window, inputs, allOutputs]` to `shape`: `[outputs, inputs, …window]`. */
-function transposeOutputs(values: Float32Array, firstOutput: number, shape: readonly number[]): Float32Array {
-  const [outputs = 1, inputs = 1] = shape;
-  const window = elementsOf(shape.slice(2));
-  const rows = window * inputs;
-  const result = new Float32Array(outputs * rows);
-  for (let row = 0; row < rows; row++) {
-    const from = row * (values.length / rows) + firstOutput;
-    const to = (row % inputs) * window + Math.floor(row / inputs);
-    for (let output = 0; output < outputs; output++) result[to + output * rows] = values[from + output] as number;
-  }
-  return result;
 }

@@ -1,10 +1,11 @@
+import { crc32 } from 'node:zlib';
 import { safetensorsHeader } from '../checkpoint/format.ts';
-import { byteChunks, chunkBytes } from '../checkpoint/state-buffer.ts';
+import { chunkBytes, totalBytes } from '../checkpoint/state-buffer.ts';
+import { mapInOrder, poolFor, runOnValues } from '../checkpoint/tasks/pool.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { ModelFile } from '../model-files/layers-format.ts';
-import { type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
+import { type ModelTensor, readTensor } from '../model-files/source-tensor.ts';
 import { StorageError } from '../storage/storage-error.ts';
-import { type HalfType, roundStochastically, roundToNearest } from './rounding.ts';
 
 export const exportDtypes = ['float32', 'bfloat16', 'float16'] as const;
 export type Dtype = (typeof exportDtypes)[number];
@@ -18,7 +19,10 @@ export interface SafetensorsOptions {
 }
 
 export type ExportedTensor = ModelTensor & {
-  /** Trained weights are rounded stochastically, and others to nearest. See rounding.ts. */
+  /**
+   * Trained weights are rounded stochastically, and others to nearest. Most updates of a fine-tuning are smaller than
+   * half the spacing of bfloat16, so rounding to nearest would restore the pretrained value and lose them.
+   */
   isTrained?: boolean;
   /** Takes precedence over that of the file. */
   dtype?: Dtype;
@@ -49,10 +53,7 @@ export function safetensorsFile(
   );
   async function* content() {
     yield header;
-    for (const tensor of typed) {
-      if (tensor.dtype !== 'float32') yield* rounded(tensor, tensor.dtype);
-      else for await (const values of valuesOf(tensor)) yield* byteChunks(values);
-    }
+    yield* storedValues(typed);
   }
   return { name, content, bytes: header.length + bytesOf(tensors, dtype) };
 }
@@ -87,19 +88,29 @@ export function shardedSafetensors(
   ];
 }
 
-async function* rounded(tensor: ExportedTensor, dtype: HalfType): AsyncIterable<Uint8Array> {
-  const { name, isTrained } = tensor;
-  let first = 0;
-  for await (const values of valuesOf(tensor)) {
-    for (let at = 0; at < values.length; at += chunkBytes / 4) {
-      const part = values.subarray(at, at + chunkBytes / 4);
-      const halves = isTrained
-        ? roundStochastically(part, dtype, { tensor: name, first })
-        : roundToNearest(part, dtype);
-      if (dtype === 'float16' && new Float16Array(halves.buffer).some((value) => Math.abs(value) === Infinity))
-        throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
-      first += part.length;
-      yield new Uint8Array(halves.buffer);
-    }
-  }
+const partLength = chunkBytes / 4;
+
+/** Reads, merges and rounds several parts at once, also of different tensors, while earlier ones are written. */
+function storedValues(tensors: readonly (ExportedTensor & { dtype: Dtype })[]): AsyncIterable<Uint8Array> {
+  const parts = tensors.flatMap((tensor) => {
+    const elements = elementsOf(tensor.shape);
+    const firsts = Array.from({ length: Math.ceil(elements / partLength) }, (_, at) => at * partLength);
+    return firsts.map((first) => ({ tensor, first, length: Math.min(partLength, elements - first) }));
+  });
+  const bufferBytes = 4 * parts.reduce((most, { length }) => Math.max(most, length), 0);
+  const buffers: SharedArrayBuffer[] = [];
+  // Besides the parts that threads compute, one is being read and one written.
+  const slots = poolFor(totalBytes(tensors)).threads + 2;
+  return mapInOrder(parts, slots, async ({ tensor, first, length }, slot) => {
+    const { name, dtype, isTrained } = tensor;
+    const buffer = (buffers[slot] ??= new SharedArrayBuffer(bufferBytes));
+    const values = new Float32Array(buffer, 0, length);
+    await readTensor(tensor, values, first);
+    if (dtype === 'float32') return new Uint8Array(buffer, 0, 4 * length);
+    const seed = isTrained ? crc32(name) + first : undefined;
+    const hasOverflowed = await runOnValues({ kind: 'roundToHalves', dtype, seed }, values);
+    if (hasOverflowed)
+      throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
+    return new Uint8Array(buffer, 0, 2 * length);
+  });
 }

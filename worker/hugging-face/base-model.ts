@@ -4,17 +4,17 @@ import { basename } from 'node:path';
 import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { openFile, type ReadableFile } from '../checkpoint/file.ts';
 import { type BaseFile, baseFileChange } from '../checkpoint/identity.ts';
-import { type ElementRange, rangeOf, wholeTensor } from '../checkpoint/shards.ts';
+import { type ElementRange, rangeOf } from '../checkpoint/shards.ts';
 import { allTensors, type StateLayout, smallStateBytes } from '../checkpoint/state-buffer.ts';
-import { drainConcurrently } from '../checkpoint/tasks/pool.ts';
+import { drainConcurrently, hashFile, poolFor } from '../checkpoint/tasks/pool.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import { matchQuantized } from '../model-files/quantized-weights.ts';
 import type { OpenBase } from '../model-files/read-model.ts';
 import { parseSafetensors } from '../model-files/read-weights.ts';
-import { loadReads, planReads } from '../model-files/sharded-reading.ts';
-import { type SourceTensor, type StreamedTensor, valuesOf } from '../model-files/source-tensor.ts';
+import { type StreamedTensor, valuesOf } from '../model-files/source-tensor.ts';
+import { converted } from '../model-files/weight-edits.ts';
 import { type ModelLocation, type PretrainedInfo, quantizedShapes } from '../program/pretrained.ts';
 import { isS3, joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
@@ -76,26 +76,21 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
 
 /** By version, so that neither a surviving pod nor the export hashes a file again. */
 const knownDigests = new Map<string | undefined, string>();
-const concurrentFiles = 4;
-/** S3 reads this much in concurrent requests. Hashing it blocks the thread for less than 0.1 s. */
-const readBytes = 32 << 20;
+/** Even one core hashes faster than one request to S3 reads. */
+const minConcurrentFiles = 4;
 
 async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
   const digests = new Map(files.map((file) => [file, knownDigests.get(file.version)]));
   const unknown = files.filter((file) => digests.get(file) === undefined);
   const totalBytes = unknown.reduce((sum, { bytes }) => sum + bytes, 0);
   let bytes = 0;
-  await drainConcurrently(unknown, concurrentFiles, async (queue) => {
+  const onRead = (count: number) => {
+    bytes += count;
+    if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, isVerifying: true });
+  };
+  await drainConcurrently(unknown, Math.max(minConcurrentFiles, poolFor(totalBytes).threads), async (queue) => {
     for (const file of queue) {
-      const hash = createHash('sha256');
-      const buffer = Buffer.allocUnsafe(Math.min(readBytes, file.bytes));
-      for (let offset = 0; offset < file.bytes; offset += buffer.length) {
-        const chunk = buffer.subarray(0, await file.read(offset, buffer.subarray(0, file.bytes - offset)));
-        hash.update(chunk);
-        bytes += chunk.length;
-        if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, isVerifying: true });
-      }
-      digests.set(file, hash.digest('hex'));
+      digests.set(file, await hashFile(file, onRead));
       if (file.version !== undefined) knownDigests.set(file.version, digests.get(file)!);
     }
   });
@@ -131,33 +126,20 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
       return source;
     };
 
-    // Readers take one weight after the other, but may take it in many ranges.
-    let latest: { spec: TensorSpec; values: Promise<Float32Array> } | undefined;
     const mappings = new Map(pretrained.weights.map((mapping) => [mapping.name, mapping]));
     const sha256 = createHash('sha256').update(JSON.stringify(files)).digest('hex');
     const tensors = referenced.map((spec): StreamedTensor => {
       async function* storedChunks(range?: ElementRange) {
         yield* valuesOf(await sourceOf(spec), range);
       }
-      async function* convertedChunks(range?: ElementRange) {
-        if (latest?.spec !== spec) latest = { spec, values: sourceOf(spec).then((source) => convert(source, spec)) };
-        yield (await latest.values).subarray(range?.first, range?.end);
-      }
       const stored = { ...spec, sha256, isOfBaseModel: true as const, chunks: storedChunks };
       const { layout, quantized } = mappings.get(spec.name) ?? {};
       if (layout !== 'transposed' && quantized === undefined) return stored;
-      const converted = { ...stored, chunks: convertedChunks, ranges: () => [rangeOf(spec)] };
-      return quantized === undefined ? { ...converted, inPyTorchOrder: stored } : converted;
+      const inState = { ...stored, ...converted(spec, () => sourceOf(spec)), ranges: () => [rangeOf(spec)] };
+      return quantized === undefined ? { ...inState, inPyTorchOrder: stored } : inState;
     });
     return { location: place, tensors, open };
   };
-}
-
-/** Transposes or quantizes a weight as the start of a job does. */
-async function convert(source: SourceTensor, spec: TensorSpec): Promise<Float32Array> {
-  const target = { ...spec, data: new Float32Array(elementsOf(spec.shape)) };
-  await loadReads(planReads([source], wholeTensor), { targets: [target] });
-  return target.data;
 }
 
 /** Throws StorageError, and never its subclass for a damaged checkpoint, since an older one would not help. */

@@ -1,11 +1,12 @@
-import { type ElementRange, rangeOf } from '../checkpoint/shards.ts';
-import { chunkBytes, mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
-import { dequantizeBlocks, dequantizeNf4, isStack, nf4BlockSize, nf4Runs, nf4Shape } from '../engine/nf4.ts';
+import { rangeOf } from '../checkpoint/shards.ts';
+import { mapTensors, type StateLayout } from '../checkpoint/state-buffer.ts';
+import { dequantizeNf4, isStack, nf4BlockSize, nf4Runs, nf4Shape } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { quantizedShapes } from '../program/pretrained.ts';
 import type { WeightMatch } from './initial-weights.ts';
 import type { TrainedModel } from './layers-format.ts';
-import { type ModelTensor, readTensor, type SourceTensor } from './source-tensor.ts';
+import { type ModelTensor, readTensor, type SourceTensor, type StreamedTensor } from './source-tensor.ts';
+import { inParts, transposed } from './weight-edits.ts';
 
 /*
  * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted while
@@ -44,27 +45,18 @@ export function dequantized(model: TrainedModel, kept: Iterable<string> = []): T
 
 const originOf = ({ isOfBaseModel }: SourceTensor) => isOfBaseModel && { isOfBaseModel };
 
-function asFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
-  if (isStack(shape)) return stackAsFloats(source, shape);
-  async function* chunks(range?: ElementRange) {
-    const values = new Float32Array(elementsOf(source.shape));
-    await readTensor(source, values);
-    yield dequantizeNf4(values, shape).subarray(range?.first, range?.end);
-  }
-  return { name: source.name, shape, chunks, ranges: () => [rangeOf({ shape })] };
+function asFloats(source: ModelTensor, shape: readonly number[]): StreamedTensor {
+  if (isStack(shape)) return inNf4Order(source, shape);
+  const inPyTorchOrder = inNf4Order(source, shape.toReversed());
+  return { ...transposed(inPyTorchOrder), inPyTorchOrder, ranges: () => [rangeOf({ shape })] };
 }
 
 /** A stack of experts may have gigabytes, so it is read in runs of blocks. */
-function stackAsFloats(source: ModelTensor, shape: readonly number[]): ModelTensor {
-  const elements = elementsOf(shape);
-  async function* chunks({ first, end }: ElementRange = { first: 0, end: elements }) {
-    for (let start = first - (first % nf4BlockSize); start < end; start += chunkBytes / 4) {
-      const length = Math.min(chunkBytes / 4, end - start);
-      const packed = new Float32Array(elementsOf(nf4Shape([length])));
-      for (const run of nf4Runs(elements, start, start + length))
-        await readTensor(source, packed.subarray(run.from, run.from + run.length), run.to);
-      yield dequantizeBlocks(packed, length).subarray(Math.max(0, first - start));
-    }
-  }
-  return { name: source.name, shape, chunks };
+function inNf4Order(source: ModelTensor, shape: readonly number[]): StreamedTensor {
+  return inParts({ name: source.name, shape }, nf4BlockSize, async (values, first) => {
+    const packed = new Float32Array(elementsOf(nf4Shape([values.length])));
+    for (const run of nf4Runs(elementsOf(shape), first, first + values.length))
+      await readTensor(source, packed.subarray(run.from, run.from + run.length), run.to);
+    dequantizeNf4(packed, values);
+  });
 }

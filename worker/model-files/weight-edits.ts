@@ -1,14 +1,26 @@
-import { type ElementRange, overlap } from '../checkpoint/shards.ts';
-import { dequantizeNf4, nf4BlockSize, quantizeNf4, transposeMatrix } from '../engine/nf4.ts';
+import { type ElementRange, overlap, wholeTensor } from '../checkpoint/shards.ts';
+import { chunkBytes } from '../checkpoint/state-buffer.ts';
+import { runOnValues } from '../checkpoint/tasks/pool.ts';
+import { nf4BlockSize } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import { loadTensor, type ModelTensor, readTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
+import type { TensorSpec } from '../graph/saved-model.ts';
+import { loadReads, planReads } from './sharded-reading.ts';
+import {
+  loadTensor,
+  type ModelTensor,
+  readTensor,
+  type SourceTensor,
+  type StreamedTensor,
+  valuesOf,
+} from './source-tensor.ts';
 
 /*
  * Changes to a weight that are applied while it is read, both to load a model and to export one. The weight itself is
- * streamed, and any range of the result can be read alone.
+ * streamed, and any range of the result can be read alone. The arithmetic runs on the thread pool, so a reader uses
+ * several cores by reading several ranges at once.
  */
 
-const wholeRange = ({ shape }: ModelTensor): ElementRange => ({ first: 0, end: elementsOf(shape) });
+const wholeRange = ({ shape }: TensorSpec): ElementRange => ({ first: 0, end: elementsOf(shape) });
 
 /** `weight + scale · left · right`, for `[rows, columns]`, `[rows, rank]` and `[rank, columns]`. */
 export function withLowRankUpdate(
@@ -18,25 +30,14 @@ export function withLowRankUpdate(
   scale: number,
 ): StreamedTensor {
   const [rank, columns] = right.shape as [number, number];
-  async function* chunks(range?: ElementRange) {
-    const leftValues = await loadTensor(left);
-    const rightValues = await loadTensor(right);
-    const update = new Float64Array(columns);
-    let updatedRow = -1;
-    let at = range?.first ?? 0;
-    for await (const chunk of valuesOf(weight, range)) {
-      const sums = new Float32Array(chunk.length);
-      for (let index = 0; index < chunk.length; ) {
-        const row = Math.floor(at / columns);
-        if (row !== updatedRow) multiplyRow(leftValues.subarray(row * rank, (row + 1) * rank), rightValues, update);
-        updatedRow = row;
-        for (let column = at % columns; column < columns && index < chunk.length; column++, index++, at++)
-          sums[index] = chunk[index]! + scale * update[column]!;
-      }
-      yield sums;
-    }
-  }
-  return { name: weight.name, shape: weight.shape, chunks };
+  const heldLeft = held(left);
+  const heldRight = held(right);
+  return inParts(weight, columns, async (values, first) => {
+    const leftRows = partOf(heldLeft, (first / columns) * rank, [values.length / columns, rank]);
+    const update = { left: await loadTensor(leftRows), right: await loadTensor(heldRight), rank, scale };
+    await readTensor(weight, values, first);
+    await runOnValues({ kind: 'addLowRank', update }, values);
+  });
 }
 
 /** {@link withLowRankUpdate} for each matrix of a stack. All three tensors have an additional first axis. */
@@ -46,12 +47,14 @@ export function withLowRankUpdates(
   rights: ModelTensor,
   scale: number,
 ): StreamedTensor {
+  const heldLefts = held(lefts);
+  const heldRights = held(rights);
   const matrices = Array.from({ length: stack.shape[0]! }, (_, at) => {
     const matrixOf = (tensor: ModelTensor) => {
       const shape = tensor.shape.slice(1);
       return partOf(tensor, at * elementsOf(shape), shape);
     };
-    return withLowRankUpdate(matrixOf(stack), matrixOf(lefts), matrixOf(rights), scale);
+    return withLowRankUpdate(matrixOf(stack), matrixOf(heldLefts), matrixOf(heldRights), scale);
   });
   return concatenated(stack.name, stack.shape, matrices);
 }
@@ -77,19 +80,23 @@ export function concatenated(name: string, shape: readonly number[], parts: read
   return { name, shape, chunks };
 }
 
-function multiplyRow(row: Float32Array, matrix: Float32Array, product: Float64Array): void {
-  product.fill(0);
-  for (let k = 0, from = 0; k < row.length; k++) {
-    const factor = row[k]!;
-    for (let column = 0; column < product.length; column++) product[column]! += factor * matrix[from++]!;
-  }
+/** Converts `[…window, rows, columns]` to `[columns, rows, …window]`, which is held in memory. */
+export function transposed(tensor: ModelTensor): StreamedTensor {
+  const [rows, columns] = tensor.shape.slice(-2) as [number, number];
+  const window = tensor.shape.slice(0, -2);
+  const shape = [columns, rows, ...window];
+  const axes = window.length === 0 ? { outputs: rows, inputs: columns } : { outputs: elementsOf(window), inputs: rows };
+  const source = { ...partOf(tensor, 0, shape), transposed: axes };
+  return converted(source, async () => source);
 }
 
-/** Reverses the axes of a matrix, which is held in memory. */
-export function transposed(matrix: ModelTensor): StreamedTensor {
-  return computed(matrix.name, matrix.shape.toReversed(), async () =>
-    transposeMatrix(await loadTensor(matrix), matrix.shape[0]!),
-  );
+/** A weight after the transposition or quantization that its source asks for. It is held in memory. */
+export function converted({ name, shape }: TensorSpec, open: () => Promise<SourceTensor>): StreamedTensor {
+  return computed(name, shape, async () => {
+    const target = { name, shape, data: new Float32Array(elementsOf(shape)) };
+    await loadReads(planReads([await open()], wholeTensor), { targets: [target] });
+    return target.data;
+  });
 }
 
 /** `table.index_select(0, ids)`. */
@@ -151,24 +158,67 @@ async function meanRow(table: ModelTensor, width: number): Promise<Float32Array>
 
 /** The values that QLoRA computes with, for a weight in PyTorch's order, `[outputs, inputs]`. */
 export function roundedToNf4(weight: ModelTensor): StreamedTensor {
-  const whole = wholeRange(weight);
-  async function* chunks({ first, end }: ElementRange = whole) {
-    const blocksFirst = first - (first % nf4BlockSize);
-    const blocksEnd = Math.min(whole.end, Math.ceil(end / nf4BlockSize) * nf4BlockSize);
-    const values = new Float32Array(blocksEnd - blocksFirst);
-    await readTensor(weight, values, blocksFirst);
-    yield dequantizeNf4(quantizeNf4(values), [values.length, 1]).subarray(first - blocksFirst, end - blocksFirst);
-  }
-  return { name: weight.name, shape: weight.shape, chunks };
+  return inParts(weight, nf4BlockSize, async (values, first) => {
+    await readTensor(weight, values, first);
+    await runOnValues({ kind: 'roundToNf4' }, values);
+  });
 }
 
+/** V8 collects the whole heap after every few large allocations. */
+const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
+
+/**
+ * A tensor that is computed in parts of at most a chunk, in shared memory.
+ * @param unit a part starts at a multiple of these elements, and ends at one or with the tensor
+ * @param fill computes the values from `first` on
+ */
+export function inParts(
+  { name, shape }: TensorSpec,
+  unit: number,
+  fill: (values: Float32Array, first: number) => Promise<void>,
+): StreamedTensor {
+  const partLength = unit * Math.max(1, Math.floor(chunkBytes / 4 / unit));
+  async function* chunks({ first, end } = wholeRange({ name, shape })) {
+    const spare = 4 * partLength <= chunkBytes ? spareBuffers.pop()?.deref() : undefined;
+    const buffer = spare ?? new SharedArrayBuffer(Math.max(chunkBytes, 4 * partLength));
+    using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
+    const unitsEnd = Math.min(elementsOf(shape), Math.ceil(end / unit) * unit);
+    for (let start = first - (first % unit); start < end; start += partLength) {
+      const values = new Float32Array(buffer, 0, Math.min(partLength, unitsEnd - start));
+      await fill(values, start);
+      yield values.subarray(Math.max(0, first - start), end - start);
+    }
+  }
+  return { name, shape, chunks };
+}
+
+/** For many small reads of a checkpoint's tensor, each of which would otherwise read and verify whole blocks. */
+export function buffered(tensor: ModelTensor): ModelTensor {
+  if ('data' in tensor || tensor.ranges === undefined) return tensor;
+  const blocks = tensor.ranges().map(({ first, end }) => held(partOf(tensor, first, [end - first])));
+  return concatenated(tensor.name, tensor.shape, blocks);
+}
+
+const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
+
+/** The values are kept until as many have been read as there are, and then until they are garbage collected. */
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
-  // Consecutive ranges share the values, which are freed soon after the last.
-  let recent: WeakRef<Float32Array> | undefined;
-  async function* chunks(range?: ElementRange) {
-    const values = recent?.deref() ?? (await compute());
-    recent = new WeakRef(values);
-    yield values.subarray(range?.first, range?.end);
+  let kept: Promise<Float32Array> | undefined;
+  let recent: WeakRef<Promise<Float32Array>> | undefined;
+  let unread = 0;
+  const start = () => {
+    kept = compute();
+    recent = new WeakRef(kept);
+    unread = elementsOf(shape);
+    // A write that is retried computes them again.
+    kept.catch(() => (kept = recent = undefined));
+    return kept;
+  };
+  async function* chunks({ first, end } = wholeRange({ name, shape })) {
+    const values = kept ?? recent?.deref() ?? start();
+    unread -= end - first;
+    if (unread <= 0) kept = undefined;
+    yield (await values).subarray(first, end);
   }
   return { name, shape, chunks };
 }

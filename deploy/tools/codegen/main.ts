@@ -19,6 +19,7 @@ const stale = [
     'treeSumWasm',
     '--importMemory --sharedMemory --maximumMemory 65536 --enable simd,threads,bulk-memory',
   ),
+  await kernel('worker/engine/host-kernels.as', 'hostKernelsWasm', '--initialMemory 1 --enable simd'),
   await kernel('worker/engine/nf4.as', 'nf4Wasm', '--initialMemory 1 --enable simd'),
 ].filter(([file, text]) => readOptional(path.join(root, file)) !== text);
 

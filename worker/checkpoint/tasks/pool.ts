@@ -1,6 +1,8 @@
+import { randomUUID } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import type { StateTensor } from '../../graph/saved-model.ts';
 import { Thread } from '../../io/thread-calls.ts';
+import type { ReadableFile } from '../file.ts';
 import { type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 
@@ -8,6 +10,8 @@ import { runTask, type Task, type TaskResults } from './task.ts';
 const maxThreads = 8;
 const minBytesPerThread = 256 << 20;
 const idleTimeoutMs = 5000;
+/** S3 reads this much in concurrent requests. */
+const hashedBytes = 32 << 20;
 
 type TaskThread = Thread<{ task: Task; tensor: PackedTensor }, unknown>;
 
@@ -44,6 +48,56 @@ export function poolFor(bytes: number): { run: RunTask; threads: number } {
   };
   const threads = Math.min(maxThreads, availableParallelism(), Math.ceil(bytes / minBytesPerThread) || 1);
   return { run: run as RunTask, threads };
+}
+
+/** Below this, a task takes less time than its messages. */
+const minTaskBytes = 1 << 20;
+
+/** Runs a task on a part of a tensor, on the pool if the part is large and in shared memory. */
+export function runOnValues<T extends Task>(task: T, data: Float32Array): Promise<TaskResults[T['kind']]> {
+  const { run } = poolFor(data.byteLength < minTaskBytes ? 0 : Infinity);
+  return run(task, { name: '', shape: [data.length], data });
+}
+
+/** The SHA-256 of a file, in hexadecimal. One thread of the pool computes it, unless the file is small. */
+export async function hashFile(file: ReadableFile, onRead: (bytes: number) => void): Promise<string> {
+  const data = new Float32Array(new SharedArrayBuffer(4 * Math.ceil(Math.min(hashedBytes, file.bytes) / 4)));
+  const tensor = { name: '', shape: [data.length], data };
+  const thread = file.bytes > smallStateBytes ? acquire() : undefined;
+  using _ = { [Symbol.dispose]: () => thread && release(thread) };
+  const id = randomUUID();
+  for (let offset = 0; ; offset += hashedBytes) {
+    const bytes = await file.read(offset, new Uint8Array(data.buffer, 0, Math.min(hashedBytes, file.bytes - offset)));
+    const task = { kind: 'hashFile', id, bytes, isLast: offset + hashedBytes >= file.bytes } as const;
+    const digest = thread ? await thread.call({ task, tensor: packTensor(tensor) }) : runTask(task, tensor);
+    onRead(bytes);
+    if (task.isLast) return digest as string;
+  }
+}
+
+/**
+ * Yields the results of `work` in order, with up to `count` calls in progress. A call has its `slot`, from 0 to
+ * `count - 1`, until the result after its own is requested. No call outlives the generator.
+ */
+export async function* mapInOrder<T, R>(
+  items: Iterable<T>,
+  count: number,
+  work: (item: T, slot: number) => Promise<R>,
+): AsyncGenerator<R> {
+  const pending: Promise<R>[] = [];
+  let started = 0;
+  try {
+    for (const item of items) {
+      const result = work(item, started++ % count);
+      // Its error is thrown in its turn.
+      result.catch(() => {});
+      pending.push(result);
+      if (pending.length === count) yield await pending.shift()!;
+    }
+    while (pending.length > 0) yield await pending.shift()!;
+  } finally {
+    await Promise.allSettled(pending);
+  }
 }
 
 /**

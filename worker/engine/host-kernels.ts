@@ -1,0 +1,123 @@
+import { hostKernelsWasm } from './generated/host-kernels.ts';
+
+/*
+ * Arithmetic on weights in host memory, in WebAssembly with SIMD, so that an export needs no XLA. The values pass
+ * through the module's memory in tiles that stay in the cache. Each result depends only on its own inputs and position,
+ * and so not on how a tensor is divided among calls and threads.
+ */
+
+type Round = (values: number, halves: number, count: number, random: number) => void;
+
+interface Kernels {
+  memory: { buffer: ArrayBuffer; grow: (pages: number) => void };
+  fromBfloat16: (halves: number, values: number, count: number) => void;
+  randomBits: (values: number, bits: number, count: number, seed: number) => void;
+  toBfloat16: Round;
+  toFloat16: Round;
+  addLowRank: (
+    values: number,
+    left: number,
+    right: number,
+    rank: number,
+    columns: number,
+    strideBytes: number,
+    scale: number,
+  ) => void;
+}
+
+/** Node's type declarations lack it. */
+declare const WebAssembly: {
+  Module: new (bytes: Uint8Array) => object;
+  Instance: new (module: object) => { exports: Kernels };
+};
+
+const pageBytes = 65_536;
+const tileElements = 4096;
+let instance: Kernels | undefined;
+
+/** The kernels of this thread, with at least `bytes` of memory. */
+function kernelsWith(bytes: number): Kernels {
+  instance ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(hostKernelsWasm, 'base64'))).exports;
+  const missingBytes = bytes - instance.memory.buffer.byteLength;
+  if (missingBytes > 0) instance.memory.grow(Math.ceil(missingBytes / pageBytes));
+  return instance;
+}
+
+const padded = (count: number) => Math.ceil(count / 8) * 8;
+
+function conversionTiles() {
+  const kernels = kernelsWith(10 * tileElements);
+  const floats = new Float32Array(kernels.memory.buffer, 0, tileElements);
+  return { kernels, floats, bits: new Uint16Array(floats.buffer, floats.byteLength, tileElements) };
+}
+
+/** Returns the start of `target`. */
+export function widenBfloat16(halves: Uint16Array, target: Float32Array): Float32Array {
+  const { kernels, floats, bits } = conversionTiles();
+  for (let first = 0; first < halves.length; first += tileElements) {
+    const part = halves.subarray(first, first + tileElements);
+    bits.set(part);
+    kernels.fromBfloat16(bits.byteOffset, floats.byteOffset, padded(part.length));
+    target.set(floats.subarray(0, part.length), first);
+  }
+  return target.subarray(0, halves.length);
+}
+
+export type HalfType = 'bfloat16' | 'float16';
+
+/**
+ * Rounds to nearest, ties to even, like PyTorch, and returns the bits in `halves`, which may start where `values` does.
+ * @param seed rounds stochastically instead (Gupta et al., 2015): to either neighbour, with a probability that grows
+ * with its closeness. The random number of `values[i]` is a hash of its bits and of `seed + i`.
+ */
+export function roundToHalves(
+  values: Float32Array,
+  dtype: HalfType,
+  halves: Uint16Array = new Uint16Array(values.length),
+  seed?: number,
+): Uint16Array {
+  const { kernels, floats, bits } = conversionTiles();
+  const round = dtype === 'bfloat16' ? kernels.toBfloat16 : kernels.toFloat16;
+  const randomAt = seed === undefined ? 0 : bits.byteOffset + bits.byteLength;
+  for (let first = 0; first < values.length; first += tileElements) {
+    const part = values.subarray(first, first + tileElements);
+    floats.set(part);
+    if (seed !== undefined) kernels.randomBits(floats.byteOffset, randomAt, padded(part.length), seed + first);
+    round(floats.byteOffset, bits.byteOffset, padded(part.length), randomAt);
+    halves.set(bits.subarray(0, part.length), first);
+  }
+  return halves;
+}
+
+/** `scale · left · right`, for `[rows, rank]` and `[rank, columns]`. */
+export interface LowRankUpdate {
+  left: Float32Array;
+  right: Float32Array;
+  rank: number;
+  scale: number;
+}
+
+const rowsPerTile = 4;
+
+/** Adds an update to the `[rows, columns]` of `values`. Products are summed in float32, in the order of the rank. */
+export function addLowRank(values: Float32Array, { left, right, rank, scale }: LowRankUpdate): void {
+  const columns = right.length / rank;
+  // Rows that are a power of two apart would compete for one set of the cache.
+  const stride = padded(columns) + 16;
+  const tileAt = rank * stride;
+  const leftAt = tileAt + rowsPerTile * stride;
+  const kernels = kernelsWith(4 * (leftAt + rowsPerTile * rank));
+  const memory = new Float32Array(kernels.memory.buffer);
+  const rowsOf = (matrix: Float32Array, first: number, count: number) =>
+    Array.from({ length: count }, (_, row) => matrix.subarray((first + row) * columns, (first + row + 1) * columns));
+
+  rowsOf(right, 0, rank).forEach((row, at) => memory.set(row, at * stride));
+  const rowCount = values.length / columns;
+  for (let first = 0; first < rowCount; first += rowsPerTile) {
+    const rows = rowsOf(values, first, Math.min(rowsPerTile, rowCount - first));
+    rows.forEach((row, at) => memory.set(row, tileAt + at * stride));
+    memory.set(left.subarray(first * rank, (first + rows.length) * rank), leftAt);
+    kernels.addLowRank(4 * tileAt, 4 * leftAt, 0, rank, padded(columns), 4 * stride, scale);
+    rows.forEach((row, at) => row.set(memory.subarray(tileAt + at * stride, tileAt + at * stride + columns)));
+  }
+}
