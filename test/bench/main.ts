@@ -13,6 +13,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   'fine-tuning': () => import('./fine-tuning/main.ts'),
   shards: () => import('./data/shards.ts'),
   fsdp: () => import('./fsdp/main.ts'),
+  'large-weights': () => import('./large-weights/main.ts'),
   largest: () => import('./pytorch/largest.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
   pytorch: () => import('./pytorch/suite.ts'),

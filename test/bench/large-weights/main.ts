@@ -1,0 +1,96 @@
+/**
+ * `npm run bench -- large-weights [--layers N] [--only PART] [--directory DIR] [--json]`: the host's work on layers of
+ * Qwen3-30B-A3B with a LoRA adapter of rank 16, against transformers and PEFT. `--directory` keeps the model and the
+ * trained job for later runs. Two layers need Linux, two idle cores, XLA for CPUs, 12 GiB of memory and 10 GB of disk.
+ */
+import { execFileSync } from 'node:child_process';
+import { existsSync, mkdirSync, mkdtempDisposableSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { parseArgs } from 'node:util';
+import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
+import { integerOption, thisMachine } from '../document.ts';
+
+const hayate = [process.execPath, path.resolve(import.meta.dirname, '../../../deploy/cli/hayate.js')];
+const jobName = 'wide';
+const adapterFolder = `.hayate/volume/checkpoints/models/default/${jobName}`;
+
+interface Usage {
+  cpuSeconds: number;
+  /** Only of Hayate's commands. */
+  wallSeconds: number;
+  peakBytes: number;
+}
+
+/** Runs a subcommand of large_weights.py in the benchmark's directory. */
+type Peer = (...args: string[]) => Usage;
+
+const parts: Record<string, (peer: Peer, directory: string) => object> = { merge: measureMerge };
+
+/** `argv` excludes the benchmark name. */
+export async function run(argv: string[]): Promise<void> {
+  const { values } = parseArgs({
+    args: argv,
+    options: {
+      layers: { type: 'string', default: '2' },
+      only: { type: 'string' },
+      directory: { type: 'string' },
+      json: { type: 'boolean', default: false },
+    },
+  });
+  const layers = integerOption('layers', values.layers, 1, 48);
+  const selected = Object.entries(parts).filter(([name]) => (values.only ?? name) === name);
+  if (selected.length === 0) throw new RangeError(`--only ${values.only}: expected ${Object.keys(parts).join(' or ')}`);
+  using temporary = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-large-weights-'));
+  const directory = path.resolve(values.directory ?? temporary.path);
+  mkdirSync(directory, { recursive: true });
+
+  const peer = peerIn(directory);
+  if (!existsSync(path.join(directory, 'model'))) peer('make', String(layers));
+  if (!existsSync(path.join(directory, adapterFolder))) train(peer, directory);
+  const results = selected.map(([part, measure]) => ({ part, ...measure(peer, directory) }));
+  const document = { bench: 'large-weights', settings: values, machine: thisMachine(), results };
+  console.log(values.json ? JSON.stringify(document) : results);
+}
+
+function peerIn(cwd: string): Peer {
+  const python = transformersPython();
+  const script = path.join(import.meta.dirname, 'large_weights.py');
+  // One thread is PyTorch's best for CPU time, since idle threads spin.
+  const env = { ...process.env, OMP_NUM_THREADS: '1', MKL_NUM_THREADS: '1' };
+  return (...args) => {
+    const output = execFileSync(python, [script, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'inherit'] });
+    return JSON.parse(output.toString());
+  };
+}
+
+function train(peer: Peer, directory: string): void {
+  const chats = Array.from({ length: 8 }, (_, number) => ({
+    messages: [
+      { role: 'user', content: `What is twice ${number}?` },
+      { role: 'assistant', content: String(2 * number) },
+    ],
+  }));
+  const lora = { rank: 16, targetModules: 'all-linear' };
+  const parameters = { model: './model', data: './chats.jsonl', validationSplit: 0, lora };
+  const training = { program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 1, steps: 2 };
+  const spec = { workers: { replicas: 1 }, training };
+  const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: jobName }, spec };
+  writeFileSync(path.join(directory, 'chats.jsonl'), chats.map((chat) => `${JSON.stringify(chat)}\n`).join(''));
+  writeFileSync(path.join(directory, 'job.yaml'), JSON.stringify(job));
+  peer('measure', ...hayate, 'run', 'job.yaml');
+}
+
+function measureMerge(peer: Peer, directory: string) {
+  const removingOutput = (folder: string, usage: Usage) => {
+    rmSync(path.join(directory, folder), { recursive: true });
+    return usage;
+  };
+  const command = [...hayate, 'export', jobName, '--merge', '--output', 'merged'];
+  const mergeOn = (cores: string) => removingOutput('merged', peer('measure', 'taskset', '-c', cores, ...command));
+  const peft = removingOutput('merged-by-peft', peer('merge', adapterFolder));
+  const oneCore = mergeOn('0');
+  const twoCores = mergeOn('0,1');
+  const cpuRatio = oneCore.cpuSeconds / peft.cpuSeconds;
+  return { peft, oneCore, twoCores, cpuRatio, wallRatio: twoCores.wallSeconds / oneCore.wallSeconds };
+}
