@@ -107,6 +107,20 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
   });
 
+  it('is no start for another stage once the base model has changed @e2e', async () => {
+    writeLlama(at('base'), 128, 1);
+    await complete(rig, { ...lora(at('base')), jobUid: 'first', jobName: 'first', steps: 1 });
+    const file = at('base/model.safetensors');
+    const content = readFileSync(file);
+    writeFileSync(file, content.with(6000, content[6000]! ^ 1));
+    const second = { ...lora('job:first'), steps: 1 };
+    const refused = await failureOf(second);
+    assert.partialDeepStrictEqual(refused, { code: 2, reason: 'BaseModelChanged' });
+    assert.match(refused.message, /first was trained on \S+base, whose file model\.safetensors has changed/);
+    writeFileSync(file, content);
+    await complete(rig, { ...second, attempt: 2 });
+  });
+
   it('resumes a checkpoint of 0.4 from its own frozen weights, without a download @e2e', async () => {
     const hub = new HubServer(fixture('llama'));
     using _ = { [Symbol.dispose]: () => hub.close() };

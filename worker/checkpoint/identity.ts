@@ -99,7 +99,7 @@ const allRules = Object.entries(rules) as [Aspect, Rule][];
 
 const text = z.string().max(4096);
 
-const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha256: text });
+export const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha256: text });
 /** A file of the base model's weights. */
 export type BaseFile = z.output<typeof baseFile>;
 

@@ -6,7 +6,7 @@ import type { SavedModel } from '../graph/saved-model.ts';
 import type { DownloadProgress } from '../hub/repository.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
 import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from '../hugging-face/load-weights.ts';
-import { isOfExperts } from '../hugging-face/state-dict.ts';
+import { isOfExperts, isOfRouter } from '../hugging-face/state-dict.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
 import { dequantized, matchQuantized } from '../model-files/quantized-weights.ts';
@@ -21,13 +21,17 @@ import { StorageError } from '../storage/storage-error.ts';
 export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): string[] {
   if (pretrained?.adapterConfig === undefined) return [];
   const listed = (setting: string) => (pretrained.adapterConfig![setting] ?? []) as string[];
-  const shortNames = (names: string[]) => new Set(names.map((name) => /(\w*experts?\.)?\w+$/.exec(name)![0]));
+  const shortName = (name: string) => /(\w*experts?\.)?\w+$/.exec(name.replace(/\.weight$/, ''))![0];
+  const shortNames = (names: string[]) => new Set(names.map(shortName));
   const adapted = [...shortNames([...listed('target_modules'), ...listed('target_parameters')])];
   const saved = [...shortNames(listed('modules_to_save'))].map((name) => `all of ${name}`);
   const trained = `LoRA trains ${[...adapted, ...saved].join(', ')}`;
+  const adaptedWeights = pretrained.weights.map(({ adapts = '' }) => ({ name: adapts }));
   if (!pretrained.weights.some(isOfExperts)) return [trained];
-  const frozen = listed('target_parameters').length > 0 ? 'the routers' : 'the experts and their routers';
-  return [`${trained}; ${frozen} are frozen`];
+  const frozenRouters = adaptedWeights.some(isOfRouter) ? undefined : 'the routers';
+  const frozenExperts = frozenRouters === undefined ? 'the experts' : 'the experts and their routers';
+  const frozen = adaptedWeights.some(isOfExperts) ? frozenRouters : frozenExperts;
+  return [frozen === undefined ? trained : `${trained}; ${frozen} are frozen`];
 }
 
 /** Context for resolving the path or job name in `initialWeights`. */

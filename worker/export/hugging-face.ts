@@ -9,7 +9,7 @@ import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
 import { openStateDict } from '../hugging-face/load-weights.ts';
 import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
-import { isOfExperts, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { isOfExperts, isOfRouter, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
 import { loadTensor, type ModelTensor } from '../model-files/source-tensor.ts';
@@ -126,8 +126,10 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
-  const { weights, config, adapterConfig } = pretrained;
+function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
+  const { tensors } = model;
+  const { source, weights, config, adapterConfig } = pretrained;
+  const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
   const stateDict = weights
     .filter(({ role, isReference }) => role !== 'backbone' && !isReference)
     .flatMap((each) => toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!))
@@ -137,7 +139,7 @@ function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, opt
     // PEFT reads no shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
-    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization })),
+    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
     jsonFile('adapter_config.json', adapterConfig),
   ];
 }
@@ -160,12 +162,12 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
-    const ofExperts = adapters.get(mapping.name);
+    const ownAdapter = adapters.get(mapping.name);
     const rounding =
-      isTrained || isOfEarlierJob || ofExperts
+      isTrained || isOfEarlierJob || ownAdapter
         ? { isTrained: true }
         : await unchanged(inPyTorchOrder(stored) ?? stored);
-    for (const entry of toStateDict(mapping, ofExperts ? merged(stored, mapping, ofExperts, model) : stored)) {
+    for (const entry of toStateDict(mapping, ownAdapter ? merged(stored, mapping, ownAdapter, model) : stored)) {
       const adapter = adapters.get(entry.name);
       if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
       else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
@@ -201,8 +203,9 @@ function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMappi
   const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
   if (a.tokenIds !== undefined) return withRows(entry, a.tokenIds, stored(a));
   const { lora_alpha: alpha, r: rank } = model.layers.pretrained!.adapterConfig!;
-  const scale = Number(alpha) / Number(rank);
+  const scale = a.scale ?? Number(alpha) / Number(rank);
   if (isOfExperts(mapping)) return withLowRankUpdates(entry, stored(b), stored(a), scale);
+  if (isOfRouter(mapping)) return withLowRankUpdate(entry, stored(b), stored(a), scale);
   if (mapping.layout !== 'transposed') return withLowRankUpdate(entry, stored(a), stored(b), scale);
   return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
 }

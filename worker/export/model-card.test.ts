@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import type { History } from '../checkpoint/history.ts';
-import type { PretrainedInfo } from '../program/pretrained.ts';
+import type { AdapterSource, PretrainedInfo } from '../program/pretrained.ts';
 import { modelCard } from './model-card.ts';
 
 const commit = 'a'.repeat(40);
@@ -62,7 +62,7 @@ describe('a model card', () => {
   });
 
   it('has no secret and no location', () => {
-    const source = { name: '/private/base', adapter: { name: 's3://private/sft', rank: 8, alpha: 8, tokenIds: [] } };
+    const source = { name: '/private/base', adapter: { name: 's3://private/sft' } as AdapterSource };
     const card = modelCard({ ...pretrained, source }, history);
     assert.doesNotMatch(card, /private|xxxx/);
     assert.equal(metadataOf(card).base_model, undefined);

@@ -2,11 +2,15 @@ import assert from 'node:assert/strict';
 import { mkdtempDisposable, readdir, readFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { crc32 } from 'node:zlib';
 import * as fc from 'fast-check';
+import { addLowRank, roundToHalves } from '../engine/host-kernels.ts';
 import { readWeights } from '../model-files/read-weights.ts';
 import { materialize } from '../model-files/testing/materialize.ts';
+import { withLowRankUpdate } from '../model-files/weight-edits.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
-import { indexName, type SafetensorsOptions } from './safetensors-format.ts';
+import { chunksOf } from '../storage/storage.ts';
+import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 
 function modelOf(values: readonly (readonly number[])[], { isFrozen = false, config = {} } = {}) {
@@ -85,6 +89,25 @@ describe('a Hugging Face export', () => {
       assert.deepEqual(await read(folder.path), exported);
     });
   }
+
+  it('has the bits of a single kernel call, although threads merge and round it in parts @integration', async () => {
+    const [rows, columns, rank] = [1500, 3001, 3];
+    const matrix = (name: string, shape: [number, number]) => {
+      const data = new Float32Array(shape[0] * shape[1]).map((_, at) => (at % 1009) / 1009);
+      return { name, shape, data };
+    };
+    const weight = matrix('weight', [rows, columns]);
+    const left = matrix('left', [rows, rank]);
+    const right = matrix('right', [rank, columns]);
+    const merged = { ...withLowRankUpdate(weight, left, right, 0.1), isTrained: true };
+    const { content } = safetensorsFile('model.safetensors', [merged], {}, { dtype: 'bfloat16' });
+    const [, ...parts] = await Array.fromAsync(chunksOf(content), (chunk) => Buffer.from(chunk));
+    assert.equal(parts.length, 2);
+
+    addLowRank(weight.data, { left: left.data, right: right.data, rank, scale: 0.1 });
+    const expected = roundToHalves(weight.data, 'bfloat16', undefined, crc32('weight'));
+    assert.ok(Buffer.concat(parts).equals(new Uint8Array(expected.buffer)));
+  });
 
   it('keeps NaN, infinity and the sign of zero in trained weights', async () => {
     await using folder = await temporary();

@@ -1,9 +1,10 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
-import type { InitialAdapter } from './architectures/lora-targets.ts';
+import type { InitialAdapter } from '../program/pretrained.ts';
 import { type Json, modelError, unsupportedValues } from './config.ts';
 
 const names = z.array(z.string()).max(100_000);
+const pattern = z.string().max(4096).refine(isRegularExpression);
 const tokenIds = z.array(z.int().min(0)).max(100_000);
 
 /** The settings of PEFT's `LoraConfig` that are implemented. */
@@ -15,7 +16,11 @@ const supported = z.object({
   lora_alpha: z.number().positive().default(8),
   lora_dropout: z.number().min(0).lt(1).default(0),
   use_rslora: z.boolean().default(false),
-  target_modules: z.union([names, z.string().max(4096)]).nullish(),
+  rank_pattern: z.record(pattern, z.int().min(1)).nullish(),
+  alpha_pattern: z.record(pattern, z.number().positive()).nullish(),
+  target_modules: z.union([names, pattern]).nullish(),
+  exclude_modules: z.union([names, pattern]).nullish(),
+  layers_to_transform: z.union([z.int(), z.array(z.int())]).nullish(),
   target_parameters: names.nullish(),
   modules_to_save: names.nullish(),
   trainable_token_indices: z.union([tokenIds, z.record(z.string(), tokenIds)]).nullish(),
@@ -23,6 +28,14 @@ const supported = z.object({
   // The other initializations, such as PiSSA, also change the base model.
   init_lora_weights: z.union([z.boolean(), z.enum(['gaussian', 'eva', 'orthogonal'])]).optional(),
 });
+
+function isRegularExpression(source: string): boolean {
+  try {
+    return new RegExp(source) instanceof RegExp;
+  } catch {
+    return false;
+  }
+}
 
 /** Settings that do not change the logits, or only together with another one. */
 const ignored =
@@ -51,15 +64,18 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
   ];
   if (data === undefined || problems.length > 0)
     throw modelError(name, ...problems, "merge the adapter with PEFT's merge_and_unload, and use the result");
-  const { r: rank, lora_alpha: alpha } = data;
   return {
     base: { name: data.base_model_name_or_path, revision: data.revision ?? undefined },
     lora: {
-      rank,
-      // Rank-stabilized LoRA (Kalajdzievski, 2023) scales by alpha / √rank.
-      alpha: data.use_rslora ? alpha * Math.sqrt(rank) : alpha,
+      rank: data.r,
+      alpha: data.lora_alpha,
       dropout: data.lora_dropout,
+      isRankStabilized: data.use_rslora,
+      rankPattern: data.rank_pattern ?? {},
+      alphaPattern: data.alpha_pattern ?? {},
       targetModules: data.target_modules ?? (data.target_parameters?.length ? [] : undefined),
+      excludeModules: data.exclude_modules ?? [],
+      layers: [data.layers_to_transform ?? []].flat(),
       targetParameters: data.target_parameters ?? [],
       modulesToSave: data.modules_to_save ?? [],
     },

@@ -4,7 +4,7 @@ import { listNames } from '../model-files/initial-weights.ts';
 import { optionProblems } from '../program/options.ts';
 import { lineageOf, type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../program/pretrained.ts';
 import { probability, size } from './architectures/architecture.ts';
-import { type InitialAdapter, type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
+import { isWithin, type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { textBackbone } from './multimodal.ts';
@@ -75,7 +75,6 @@ export function fromConfig(config: Json): ModelBuilder {
 
 /** Where a model's weights and files come from. */
 export interface Origin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
-  adapter?: InitialAdapter | undefined;
   /** The added tokens, and those that the adapter has trained. */
   trainableTokens?: readonly number[];
   /** Whether the weights have a key, if that is known. An export then has the same layout of experts. */
@@ -86,17 +85,20 @@ export interface Origin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' |
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { adapter, trainableTokens = [], hasKey, ...origin }: Origin,
+  { trainableTokens = [], hasKey, ...origin }: Origin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
   const { data: options } = buildOptions.safeParse(given);
   if (options === undefined) throw modelError(name, ...optionProblems(buildOptions, given, 'options'));
   const { className, labels } = selectHead(config, options.labels);
+  const adapter = origin.source?.adapter?.lora;
   const continued = adapter && { ...adapter, dropout: options.lora?.dropout ?? adapter.dropout };
   const lora = options.lora && new LoraTargets(continued ?? options.lora, architecture.loraTargets);
   const mergedLora =
-    lora === undefined && adapter !== undefined ? new LoraTargets(adapter, architecture.loraTargets) : undefined;
+    lora === undefined && adapter !== undefined
+      ? new LoraTargets({ ...adapter, dropout: 0 }, architecture.loraTargets)
+      : undefined;
   const { attentionDropout, routerAuxLossCoef, maxDocuments, sequenceLength: length } = options;
   const sequenceLength = (maxLength: number) => {
     if (length !== undefined && length <= maxLength) return length;
@@ -119,9 +121,12 @@ export function buildModel(
   const task = { sequenceLength, numLabels: labels?.length, backbone: multimodal ? textBackbone : 'model' };
   const { inputs, outputs } = architecture.build(nn, settings, task);
   const model = tf.model({ inputs: [inputs, positions ?? []].flat(), outputs });
-  const problems =
-    (adapter === undefined ? lora?.problems() : (lora ?? mergedLora)!.contradictions(options.lora ?? {})) ?? [];
-  if (adapter !== undefined && lora !== undefined) problems.push(...lostSavedModules(nn.weights, lora));
+  const problems: string[] = [];
+  if (mergedLora !== undefined) problems.push(...mergedLora.contradictions({}));
+  else if (adapter === undefined) problems.push(...(lora?.problems() ?? []));
+  else problems.push(...lora!.contradictions(options.lora!), ...lostSavedModules(nn.weights, adapter.modulesToSave));
+  if (adapter !== undefined && lora !== undefined && nn.weights.every(({ role }) => role === 'backbone'))
+    problems.push('the adapter targets no module that LoRA can continue; remove lora to merge it');
   if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
     problems.push('the model has no experts; remove routerAuxLossCoef');
   if (problems.length > 0) throw modelError(name, ...problems);
@@ -133,9 +138,8 @@ export function buildModel(
   const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
   const matrices = quantizableShapes(nn.weights, model);
   const mappings = nn.weights.map((each): WeightMapping => {
-    // An adapter of experts refers to its stack by the weight's name, which is no key of a file.
-    if (each.adapts !== undefined)
-      return isOfExperts({ name: each.adapts }) ? each : { ...each, adapts: savedKey(each.adapts) };
+    // An adapter of experts or of a router refers to the weight by its name, which is no key of a file.
+    if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
       ...each,
@@ -153,16 +157,23 @@ export function buildModel(
   const weights = hasKey ? mappings.map((mapping) => inLayoutOf(mapping, hasKey)) : mappings;
   const unusedModules = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
   const described = { ...origin, weights, unusedModules, config: exportedConfig(config.json, className, labels) };
-  const info = { ...described, adapterConfig: lora && adapterConfig(described, className, lora) };
+  const initial = adapter && (lora ?? mergedLora);
+  const adapterModules = initial && modulesOf(initial);
+  const info = { ...described, adapterModules, adapterConfig: lora && adapterConfig(described, className, lora) };
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
 }
 
+function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
+  const { modules, parameters } = targets.adapted;
+  const routers = parameters.flatMap((parameter) => /^(.*)\.weight$/.exec(parameter)?.[1] ?? []);
+  return { adapted: [...modules, ...routers], saved: targets.modulesThatAre('saved') };
+}
+
 /** PEFT can save any module in full. A continued adapter would be exported without those that only PEFT can save. */
-function lostSavedModules(mappings: readonly WeightMapping[], lora: LoraTargets): string[] {
-  const isInSavedModule = (key: string) =>
-    key.split('.').some((_, depth, path) => lora.isToBeSaved(path.slice(0, depth).join('.')));
-  const lost = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys.filter(isInSavedModule) : []));
+function lostSavedModules(mappings: readonly WeightMapping[], modulesToSave: readonly string[]): string[] {
+  const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
+  const lost = frozenKeys.filter((key) => isWithin(key, modulesToSave));
   if (lost.length === 0) return [];
   const advice = 'remove lora to merge it and train all weights';
   return [`the adapter has saved ${listNames(lost)} in full, which LoRA cannot continue; ${advice}`];
@@ -227,6 +238,12 @@ function adapterConfig(
   lora: LoraTargets,
 ): Json {
   const { options } = lora;
+  const { modules, parameters } = lora.adapted;
+  const sizes = [...modules, ...parameters].map((name) => ({ name, ...lora.sizeOf(name) }));
+  const patternOf = (setting: 'rank' | 'alpha') => {
+    const others = sizes.filter((size) => size[setting] !== options[setting]);
+    return others.length > 0 ? Object.fromEntries(others.map((size) => [size.name, size[setting]])) : undefined;
+  };
   const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(moduleOf));
   const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
   return {
@@ -237,8 +254,10 @@ function adapterConfig(
     r: options.rank,
     lora_alpha: options.alpha,
     lora_dropout: options.dropout,
-    target_modules: lora.modulesThatAre('adapted'),
-    ...(lora.adaptedParameters.length > 0 && { target_parameters: lora.adaptedParameters }),
+    rank_pattern: patternOf('rank'),
+    alpha_pattern: patternOf('alpha'),
+    target_modules: modules,
+    ...(parameters.length > 0 && { target_parameters: parameters }),
     modules_to_save: saved.size > 0 ? [...saved] : null,
     ...(tokenRows.length > 0 && {
       trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [moduleOf(each), each.tokenIds])),

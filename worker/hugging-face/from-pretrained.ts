@@ -1,11 +1,12 @@
 import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
+import { baseFile } from '../checkpoint/identity.ts';
 import { rejectUnknownKeys } from '../data/samples.ts';
 import { maxBytesOf, type Repository } from '../hub/repository.ts';
 import { readConfined } from '../io/local-files.ts';
 import type { Transform } from '../program/pixels.ts';
-import { copiedFiles, type PretrainedSource } from '../program/pretrained.ts';
+import { copiedFiles, lineageOf, type PretrainedSource } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
 import type { Tokenizer } from '../program/tokenizer.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
@@ -125,7 +126,6 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
     ...((adapter !== undefined || added !== undefined) && { growsEmbeddings: true }),
-    adapter: adapter?.lora,
     trainableTokens,
     hasKey: hasExperts(config.settings) ? await peekKeys(base) : undefined,
   };
@@ -174,13 +174,14 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   const ownPaths = await fetchAll(repository, copiedFiles);
   // The files of two tokenizers must not be mixed.
   const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
-  const { rank, alpha } = adapter.lora;
+  // Hayate's adapters have the config that they were trained with, including its overrides and labels.
+  const trainedWith = await readJson(name, repository, 'base_config.json');
+  const baseFiles = baseFile.array().safeParse(lineageOf(trainedWith ?? {}).baseFiles).data;
   return {
     base: base.base,
-    source: { ...base.source, adapter: { ...source, rank, alpha, tokenIds: adapter.tokenIds } },
+    source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
     adapter,
-    // Hayate's adapters have the config that they were trained with, including its overrides and labels.
-    json: (await readJson(name, repository, 'base_config.json')) ?? base.json,
+    json: trainedWith ?? base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
   };
 }

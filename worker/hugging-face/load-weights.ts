@@ -122,7 +122,11 @@ export async function openStateDict(
 }
 
 /** Opens the adapter that the model starts from, if it has one. */
-export async function openAdapter({ source, config }: PretrainedInfo): Promise<AdapterWeights | undefined> {
+export async function openAdapter({
+  source,
+  config,
+  adapterModules,
+}: PretrainedInfo): Promise<AdapterWeights | undefined> {
   if (source?.adapter === undefined) return undefined;
   const [path] = (await fetchWeights(source.adapter, undefined, 'adapter')) as [string];
   const multimodal = multimodalModels.get(config['model_type']);
@@ -131,7 +135,9 @@ export async function openAdapter({ source, config }: PretrainedInfo): Promise<A
     // The adapter may have been trained on the text model alone.
     return multimodal.savedKey(name.replace(/^model\.(?=layers|embed_tokens|norm)/, `${textBackbone}.`));
   };
-  return new AdapterWeights(source.adapter, await readWeights(path, '/'), savedKey);
+  const adapter = new AdapterWeights(source.adapter, await readWeights(path, '/'), savedKey);
+  adapter.requireModules(adapterModules!);
+  return adapter;
 }
 
 /** The file of an adapter that lies beside a whole model, and is therefore not loaded. */

@@ -113,6 +113,27 @@ describe('stages, against PEFT and transformers @e2e', function () {
       { r: 2, target_modules: ['v_proj'], target_parameters: ['experts.gate_up_proj'] },
     ],
     'an MLP, but not the experts beside it': ['gemma4_moe', { r: 2, target_modules: ['gate_proj', 'up_proj'] }],
+    "the default for Qwen's experts and routers": ['qwen3_moe', { r: 2, target_modules: 'all-linear' }],
+    'routed and shared experts by name': ['glm4_moe', { r: 2, target_modules: ['gate_proj', 'up_proj', 'gate'] }],
+    'a router that is a linear module': ['gemma4_moe', { r: 2, target_modules: 'all-linear' }],
+    'a router that is saved under another name': [
+      'granitemoe',
+      { r: 2, target_modules: [], target_parameters: ['router.weight'], alpha_pattern: { 'router.weight': 3 } },
+    ],
+    'ranks and alphas by pattern, and rsLoRA': [
+      'llama3',
+      {
+        r: 2,
+        use_rslora: true,
+        target_modules: 'all-linear',
+        rank_pattern: { 'layers.1.self_attn.._proj': 3, up_proj: 1 },
+        alpha_pattern: { '^model.layers.0.mlp.down_proj': 3 },
+      },
+    ],
+    'one layer, and an excluded module': [
+      'llama3',
+      { r: 2, target_modules: ['q_proj', 'up_proj'], layers_to_transform: 1, exclude_modules: ['mlp.up_proj'] },
+    ],
   };
   for (const [title, [model, settings]] of Object.entries(adapters)) {
     it(`merges and continues an adapter of PEFT with ${title}`, async () => {
@@ -132,6 +153,38 @@ describe('stages, against PEFT and transformers @e2e', function () {
       assertClose(continued.after, await reference('load_adapter', { folder: adapter, ids }), 'the new adapter');
       const merged = await continued.write(exactMerge);
       assertClose(continued.after, await reference('load_model', { folder: merged, ids }), 'the merged export');
+    });
+  }
+
+  it('merges, but does not continue, an adapter whose attention has several ranks', async () => {
+    const folder = newFolder();
+    const ids = idsOf(32);
+    const settings = { r: 2, rank_pattern: { q_proj: 3 } };
+    const initial = await reference('make_adapter', { base: fixture('llama3'), folder, settings, ids });
+    assertClose((await train(folder)).before, initial, 'the merged adapter');
+    await assert.rejects(train(folder, { lora: {} }), /one attention differ in rank or alpha; remove lora/);
+  });
+
+  for (const [model, names] of [
+    ['qwen3_moe', ['q_proj', 'gate', 'gate_proj', 'up_proj', 'down_proj']],
+    ['mixtral', ['w2']],
+  ] as const) {
+    it(`merges an adapter of ${model} with a module for each expert`, async () => {
+      const base = fixture(model);
+      const folder = newFolder();
+      const ids = idsOf(Number((await fromPretrained(base)).config['vocab_size']));
+      const initial = await reference('make_adapter_of_expert_modules', { base, folder, names, ids });
+      assertClose((await train(folder)).before, initial, 'the merged adapter');
+      await assert.rejects(
+        train(folder, { lora: {} }),
+        /(cannot be continued, so|can continue;) remove lora to merge it/,
+      );
+
+      const incomplete = newFolder();
+      cpSync(folder, incomplete, { recursive: true });
+      const weights = join(incomplete, 'adapter_model.safetensors');
+      writeFileSync(weights, readFileSync(weights, 'latin1').replaceAll('.experts.1.', '.experts.x.'), 'latin1');
+      await assert.rejects(train(incomplete), /its weights lack \S+\.experts\.1\./);
     });
   }
 
@@ -268,7 +321,8 @@ describe('an adapter as the model @integration', function () {
     [{ use_dora: true }, /use_dora in adapter_config.json is not supported; merge the adapter/],
     [{ peft_type: 'IA3' }, /peft_type: "IA3" in adapter_config.json is not supported/],
     [{ init_lora_weights: 'pissa' }, /init_lora_weights: "pissa"/],
-    [{ rank_pattern: { q_proj: 4 }, bias: 'all' }, /bias: "all".*rank_pattern/],
+    [{ lora_bias: true, bias: 'all' }, /bias: "all".*lora_bias/],
+    [{ rank_pattern: { '(': 4 } }, /rank_pattern.* is not supported/],
     [{ base_model_name_or_path: '/no/such' }, /a LoRA adapter for \/no\/such, which cannot be opened: .*ENOENT/],
     [{ target_modules: ['q_proj'] }, /the adapter has weights that the model lacks: .*up_proj/],
     [{ target_modules: ['q_proj', 'up_proj', 'v_proj'] }, /lack .*v_proj\.lora_A/],
@@ -276,6 +330,13 @@ describe('an adapter as the model @integration', function () {
   ] as const)
     it(`is refused with ${JSON.stringify(settings)}`, () =>
       assert.rejects(train(withSettings(settings), { lora: {} }), message));
+
+  for (const [settings, lacking] of [
+    [{ target_modules: ['q_proj', 'up_proj', 'v_proj'] }, /its weights lack \S+v_proj\.lora_A/],
+    [{ modules_to_save: ['norm'] }, /its weights lack model\.norm;/],
+  ] as const)
+    it(`is not merged if it lacks a module of ${JSON.stringify(settings)}`, () =>
+      assert.rejects(train(withSettings(settings)), lacking));
 
   it('is loaded from the Hub', async () => {
     const hub = new HubServer(adapter);

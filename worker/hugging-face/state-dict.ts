@@ -25,6 +25,9 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 /** Whether a weight is `[experts, outputs, inputs]`. */
 export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|down)_kernel$/.test(name);
 
+/** Whether a weight is `[experts, features]`. */
+export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
+
 /** The mapping with those of its `keys` and `otherKeys` that a file uses, even if it lacks one expert. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {
   if (mapping.otherKeys === undefined) return mapping;

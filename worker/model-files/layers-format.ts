@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { digestTensors } from '../checkpoint/digest.ts';
 import type { History } from '../checkpoint/history.ts';
+import type { BaseFile } from '../checkpoint/identity.ts';
 import { byteChunks, totalBytes } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type Content } from '../storage/storage.ts';
@@ -16,6 +17,8 @@ export interface TrainedModel {
   history?: History | undefined;
   /** Set if some of those are read from the files of the base model. */
   base?: BaseWeights | undefined;
+  /** Those of the base model, if the job has hashed them. */
+  baseFiles?: readonly BaseFile[] | undefined;
 }
 
 /** The frozen weights that a checkpoint refers to instead of storing them. */

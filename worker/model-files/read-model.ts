@@ -43,7 +43,7 @@ export async function readModel(file: string, storage: FileAccess, openBase?: Op
   const result = await withFile(file, storage, async (opened) => {
     const layout = await readLayout(opened);
     if (!layout.ok) return layout;
-    const { jobUid, step, model: layers, history } = layout.value;
+    const { jobUid, step, model: layers, history, identity } = layout.value;
     if (layers === undefined) throw unusable(file, 'it has weights, but no layers');
     const frozen = await openFrozen(file, layout.value, storage);
     if (!frozen.ok) return frozen;
@@ -54,7 +54,8 @@ export async function readModel(file: string, storage: FileAccess, openBase?: Op
     const weights = [...(await weightsOf(file, stored)), ...(base?.tensors ?? [])];
     const tensors = new Map(weights.map((tensor) => [tensor.name, tensor]));
     const frozenNames = new Set(namesOf([...frozen.value, ...layout.value.referenced]));
-    return { jobUid, step, model: { layers, tensors, frozen: frozenNames, history, base } };
+    const model = { layers, tensors, frozen: frozenNames, history, base, baseFiles: identity?.baseFiles };
+    return { jobUid, step, model };
   });
   if ('reason' in result) throw unusable(file, result.reason);
   return result;

@@ -149,7 +149,11 @@ export function routedExperts(settings: RoutedExpertsOptions): Layer {
     }).optional(),
     loadBalancingWeight: z.number(mustBe('at least 0')).min(0).optional(),
     kernelInitializer: initializer,
-    lora: options({ rank: lora.rank, alpha: lora.alpha, targets: z.array(z.enum(['gate_up', 'down'])) }).optional(),
+    lora: options({
+      ...loraSize,
+      targets: z.array(expertsTarget),
+      overrides: z.partialRecord(expertsTarget, options(loraSize)).optional(),
+    }).optional(),
   });
 }
 
@@ -210,7 +214,7 @@ export function loraDense(settings: LoraDenseOptions): Layer {
  * const embedding = loraEmbedding({ inputDim: 32000, outputDim: 768, rank: 8 });
  */
 export function loraEmbedding(settings: LoraEmbeddingOptions): Layer {
-  const sizes = { inputDim: integer(1), outputDim: integer(1), rank: lora.rank, alpha: lora.alpha };
+  const sizes = { inputDim: integer(1), outputDim: integer(1), ...loraSize };
   return create('loraEmbedding', settings, { ...sizes, embeddingsInitializer: initializer });
 }
 
@@ -300,7 +304,9 @@ const rotary = select((value) =>
       })
     : options({ theta: positive }),
 ).optional();
-const lora = { rank: integer(1), alpha: positive.optional(), dropout };
+const loraSize = { rank: integer(1), alpha: positive.optional() };
+const lora = { ...loraSize, dropout };
+const expertsTarget = z.enum(['gate_up', 'down', 'router']);
 const initializer = matching(
   (value) => isObject(value) && 'apply' in value,
   mustBe('an initializer such as tf.initializers.heNormal({})'),

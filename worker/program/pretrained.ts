@@ -25,8 +25,10 @@ export interface WeightMapping {
    * is never in them. A LoRA adapter's file has all but the `backbone`, including the modules that are `saved` in full.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
-  /** For an adapter, the key of the weight that it updates, or the `name` of a stack of experts. */
+  /** For an adapter, the key of the weight that it updates, or the `name` of a stack of experts or a router. */
   adapts?: string;
+  /** For a low-rank matrix, its alpha / rank if that differs from the adapter's default. */
+  scale?: number;
   /** For the adapter of trainable tokens, the rows of that weight which it replaces. */
   tokenIds?: readonly number[];
   /** Set if the weight starts with the update of the source's adapter added to it. */
@@ -53,9 +55,30 @@ export interface ModelLocation {
   job?: string | undefined;
 }
 
-export interface AdapterSource extends ModelLocation {
+/** The settings of an adapter that training starts from, with the meaning that they have in PEFT. */
+export interface InitialAdapter {
   rank: number;
   alpha: number;
+  dropout: number;
+  /** Rank-stabilized LoRA (Kalajdzievski, 2023) scales by alpha / √rank. */
+  isRankStabilized: boolean;
+  /** Other ranks and alphas, by a regular expression for the end of a name. The first that matches applies. */
+  rankPattern: Readonly<Record<string, number>>;
+  alphaPattern: Readonly<Record<string, number>>;
+  /** A string other than `all-linear` is a regular expression for the whole name of a module. */
+  targetModules: string | string[] | undefined;
+  excludeModules: string | string[];
+  /** Limits a list of `targetModules`, unless it is empty. */
+  layers: number[];
+  /** The stacks of experts and the routers. Unlike in `lora`, `targetModules` does not select stacks. */
+  targetParameters: string[];
+  modulesToSave: string[];
+}
+
+export interface AdapterSource extends ModelLocation {
+  lora: InitialAdapter;
+  /** See {@link Lineage.baseFiles}. */
+  baseFiles?: Lineage['baseFiles'];
   /** The tokens whose rows it has trained. */
   tokenIds: readonly number[];
 }
@@ -73,6 +96,8 @@ export interface Lineage {
   dtype?: unknown;
   /** Set in an adapter that was trained with QLoRA. */
   quantization?: 'nf4' | undefined;
+  /** Set in an adapter whose base model is a folder, which unlike a commit can change: its files of weights. */
+  baseFiles?: readonly { name: string; sha256: string }[] | undefined;
 }
 
 export const lineageKey = '_hayate';
@@ -104,6 +129,8 @@ export interface PretrainedInfo {
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
+  /** The modules that the config of the source's adapter selects, and that its file must therefore have. */
+  adapterModules?: { adapted: readonly string[]; saved: readonly string[] } | undefined;
   /** See `Architecture.unusedModules`. */
   unusedModules?: readonly string[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */

@@ -10,7 +10,7 @@ import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
 import { describeExport, exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
-import { count, displayPath } from '../format.ts';
+import { count, displayPath, formatRoundedSeconds } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { accessOf } from '../submit/access.ts';
 import { clusterProblem } from '../submit/problems.ts';
@@ -46,22 +46,18 @@ export async function exportModels(
       const advice = 'add --overwrite to replace them, or choose another directory with --output';
       throw new CommandError('BadInput', `${shown} already has ${names.join(', ')}; ${advice}`);
     };
-    const onFile = (name: string) => {
+    const onFile = () => {
       mayReplace = true;
-      if (/-of-\d+\.safetensors$/.test(name)) terminal.write(`${job}: writing ${name}\n`);
     };
-    let shownTenths = -1;
-    const onDownload = ({ bytes, totalBytes, isVerifying }: Transfer) => {
-      const tenths = Math.floor((10 * bytes) / totalBytes);
-      const activity = isVerifying ? 'verifying' : 'downloading';
-      if (tenths !== shownTenths) terminal.write(`${job}: ${activity} the base model, ${10 * tenths} %\n`);
-      shownTenths = tenths;
-    };
+    const show = progressLines(job, terminal);
+    const onDownload = (transfer: Transfer) =>
+      show(`${transfer.isVerifying ? 'verifying' : 'downloading'} the base model`, transfer);
+    const onProgress = (bytes: number, totalBytes: number) => show('writing the model', { bytes, totalBytes });
     const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
     const load = (file: string) => checkpoints.load(file, base);
     const { step, model } = await withNewestIntact({ ...checkpoints, load }, selector, terminal, ({ model }) => {
       const { format, dtype, merge } = request;
-      const options = { dtype, merge, beforeReplacing, onFile, onDownload, setting: '--output' };
+      const options = { dtype, merge, beforeReplacing, onFile, onDownload, onProgress, setting: '--output' };
       return exportModel(directory, model, format, options);
     });
     const exported = describeExport(model, request) ?? count(model.layers.weights.length, 'weight');
@@ -70,6 +66,26 @@ export async function exportModels(
     if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
   }
   return 0;
+}
+
+const progressEveryMs = 5000;
+
+/** Prints the share that is done and the time left, for each activity that takes long. */
+function progressLines(job: string, terminal: Terminal): (activity: string, done: Transfer) => void {
+  let start: { activity: string; bytes: number; ms: number } | undefined;
+  let shownMs = 0;
+  return (activity, { bytes, totalBytes }) => {
+    const nowMs = terminal.now();
+    if (start?.activity !== activity || bytes < start.bytes) {
+      start = { activity, bytes, ms: nowMs };
+      shownMs = nowMs;
+    }
+    if (nowMs - shownMs < progressEveryMs || bytes === start.bytes || bytes === totalBytes) return;
+    shownMs = nowMs;
+    const bytesPerSecond = (1000 * (bytes - start.bytes)) / (nowMs - start.ms);
+    const left = formatRoundedSeconds((totalBytes - bytes) / bytesPerSecond);
+    terminal.write(`${job}: ${activity}, ${Math.floor((100 * bytes) / totalBytes)} %, ${left} left\n`);
+  };
 }
 
 /** Undefined if `--base-model` is absent, or if the export reads it. */

@@ -1,5 +1,6 @@
 import { createContext, runInContext } from 'node:vm';
 import { z } from 'zod';
+import type { InitialAdapter } from '../../program/pretrained.ts';
 
 export const loraConfig = z.strictObject({
   /** PEFT's `r`. Default: 8. */
@@ -18,20 +19,14 @@ export const loraConfig = z.strictObject({
 });
 export type LoraConfig = z.input<typeof loraConfig>;
 
-/** The settings of an adapter that training starts from. */
-export interface InitialAdapter {
-  rank: number;
-  alpha: number;
-  dropout: number;
-  /** As in PEFT, a string other than `all-linear` is a regular expression for the whole name of a module. */
-  targetModules: string | string[] | undefined;
-  /** The stacks of experts. Unlike in `lora`, `targetModules` does not select them. */
-  targetParameters: string[];
-  modulesToSave: string[];
-}
-
 /** An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` has no adapter. */
 export type ModuleKind = 'linear' | 'attention' | 'embedding' | 'experts' | 'other';
+
+/** An update is scaled by `alpha / rank`. */
+export interface LoraSize {
+  rank: number;
+  alpha: number;
+}
 
 /** What LoRA does with a module's weights. */
 type Treatment = 'frozen' | 'adapted' | 'saved';
@@ -40,38 +35,75 @@ const cannotBeSaved: readonly ModuleKind[] = ['attention', 'experts'];
 
 const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
 
-function isTarget(module: string, kind: ModuleKind, target: string | RegExp): boolean {
+/** Whether `module` or a module around it ends with one of `suffixes`. */
+export const isWithin = (module: string, suffixes: readonly string[]) =>
+  suffixes.some((suffix) => `.${module}.`.includes(`.${suffix}.`));
+
+function isTarget(module: string, kind: ModuleKind, target: string): boolean {
   if (kind === 'other') return false;
-  if (target instanceof RegExp) return matches(target, module);
   return target === 'all-linear' ? kind !== 'embedding' && module !== 'lm_head' : endsWith(module, target);
 }
 
 let sandbox: object | undefined;
 
-/** An adapter is untrusted, and a regular expression can take exponential time. */
-function matches(pattern: RegExp, module: string): boolean {
+/**
+ * The index of the first regular expression that matches all of `name`, or -1. An adapter is untrusted, and a match can
+ * take exponential time.
+ */
+function firstMatch(patterns: readonly string[], name: string): number {
+  if (patterns.length === 0) return -1;
   sandbox ??= createContext();
-  return (
-    runInContext('pattern.test(module)', Object.assign(sandbox, { pattern, module }), { timeout: 10_000 }) === true
-  );
+  const search = "patterns.findIndex((pattern) => new RegExp('^(?:' + pattern + ')$').test(name))";
+  return runInContext(search, Object.assign(sandbox, { patterns, name }), { timeout: 10_000 });
+}
+
+/** PEFT's `check_target_module_exists`. */
+export function targetsModule(adapter: InitialAdapter, module: string, kind: ModuleKind = 'linear'): boolean {
+  const { targetModules = [], excludeModules, modulesToSave, layers } = adapter;
+  const isNamedBy = (names: string | string[]) =>
+    Array.isArray(names) ? names.some((name) => endsWith(module, name)) : firstMatch([names], module) === 0;
+  if (kind === 'other' || isNamedBy(excludeModules) || isWithin(module, modulesToSave)) return false;
+  if (targetModules === 'all-linear') return isTarget(module, kind, targetModules);
+  const isLimited = layers.length > 0 && Array.isArray(targetModules) && !targetModules.includes(module);
+  const layer = Number(/\.(\d+)\./.exec(module)?.[1]);
+  return isNamedBy(targetModules) && (!isLimited || layers.includes(layer));
+}
+
+export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter: string) =>
+  targetParameters.some((target) => endsWith(parameter, target));
+
+/**
+ * Applies `rank_pattern`, `alpha_pattern` and `use_rslora`.
+ * @param name a module, or a parameter of `target_parameters`. Default: one that no pattern matches
+ */
+export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
+  const valueIn = (values: Readonly<Record<string, number>>) => {
+    const patterns = Object.keys(values).map((pattern) => `(.*\\.)?(${pattern})`);
+    return name === undefined ? undefined : Object.values(values)[firstMatch(patterns, name)];
+  };
+  const rank = valueIn(adapter.rankPattern) ?? adapter.rank;
+  const alpha = valueIn(adapter.alphaPattern) ?? adapter.alpha;
+  return { rank, alpha: adapter.isRankStabilized ? alpha * Math.sqrt(rank) : alpha };
 }
 
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
-  readonly options: { rank: number; alpha: number; dropout: number };
-  readonly #targets: readonly (string | RegExp)[];
-  readonly #expertTargets: readonly (string | RegExp)[];
+  readonly options: LoraSize & { dropout: number };
+  readonly #adapter: InitialAdapter | undefined;
+  readonly #targets: readonly string[];
   readonly #stacks = new Map<string, boolean>();
+  /** Those that are adapted, as a module or as a parameter. */
+  readonly #routers = { modules: [] as string[], parameters: [] as string[] };
   readonly #modulesToSave: readonly string[];
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
   readonly #refusals = new Set<string>();
 
   constructor(config: LoraConfig | InitialAdapter, defaultTargets: readonly string[] = ['q_proj', 'v_proj']) {
     const { rank = 8, alpha = rank, dropout = 0, targetModules = defaultTargets, modulesToSave = [] } = config;
-    const isPattern = typeof targetModules === 'string' && targetModules !== 'all-linear';
-    this.options = { rank, alpha, dropout };
-    this.#targets = isPattern ? [new RegExp(`^(?:${targetModules})$`)] : [targetModules].flat();
-    this.#expertTargets = 'targetParameters' in config ? config.targetParameters : this.#targets;
+    const isInitial = 'targetParameters' in config;
+    this.#adapter = isInitial ? { ...config, targetModules: config.targetModules ?? [...defaultTargets] } : undefined;
+    this.#targets = [targetModules].flat();
+    this.options = { ...(isInitial ? sizeIn(config) : { rank, alpha }), dropout };
     this.#modulesToSave = modulesToSave;
   }
 
@@ -83,12 +115,32 @@ export class LoraTargets {
   /** Call for each module that has weights. */
   select(module: string, kind: ModuleKind): Treatment {
     const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
-    const targets = kind === 'experts' ? this.#expertTargets : this.#targets;
-    const isAdapted = targets.some((target) => isTarget(module, kind, target));
+    const isAdapted = this.#isTarget(module, kind);
     const unsaved = isAdapted ? 'adapted' : 'frozen';
     const treatment = isSaved ? 'saved' : unsaved;
     this.#modules.set(module, { kind, treatment });
     return treatment;
+  }
+
+  /** The rank and the alpha of an adapted module or parameter. */
+  sizeOf(name: string): LoraSize {
+    const { rank, alpha } = this.options;
+    return this.#adapter === undefined ? { rank, alpha } : sizeIn(this.#adapter, name);
+  }
+
+  /**
+   * The module or the parameter by which a router is adapted, if it is. Only an initial adapter can have one for it.
+   * @param parameter such as `model.layers.0.mlp.gate.weight`
+   */
+  selectRouter(parameter: string): string | undefined {
+    if (this.#adapter === undefined) return undefined;
+    const module = parameter.replace(/\.\w+$/, '');
+    const isParameter = targetsParameter(this.#adapter, parameter);
+    if (!isParameter && !targetsModule(this.#adapter, module)) return undefined;
+    if (this.options.dropout > 0) this.refuse('the adapters of routers have no dropout; set lora.dropout to 0');
+    if (isParameter) this.#routers.parameters.push(parameter);
+    else this.#routers.modules.push(module);
+    return isParameter ? parameter : module;
   }
 
   /**
@@ -108,8 +160,15 @@ export class LoraTargets {
     return isAdapted;
   }
 
-  /** PEFT's `target_parameters`. */
-  get adaptedParameters(): string[] {
+  /** PEFT's `target_modules` and `target_parameters`. */
+  get adapted(): { modules: string[]; parameters: string[] } {
+    return {
+      modules: [...this.modulesThatAre('adapted'), ...this.#routers.modules],
+      parameters: [...this.#adaptedStacks, ...this.#routers.parameters],
+    };
+  }
+
+  get #adaptedStacks(): string[] {
     return [...this.#stacks].flatMap(([parameter, isAdapted]) => (isAdapted ? [parameter] : []));
   }
 
@@ -130,13 +189,13 @@ export class LoraTargets {
       const targets = new LoraTargets(config);
       for (const [module, { kind }] of this.#modules) targets.select(module, kind);
       for (const parameter of this.#stacks.keys()) targets.selectExperts(parameter);
-      return [...targets.modulesThatAre(treatment), ...(treatment === 'adapted' ? targets.adaptedParameters : [])];
+      return [...targets.modulesThatAre(treatment), ...(treatment === 'adapted' ? targets.#adaptedStacks : [])];
     };
     const shortNames = (modules: string[]) =>
       [...new Set(modules.map((module) => module.replace(/^.*\./, '')))].join(', ');
     const { rank, alpha, targetModules, modulesToSave } = given;
     const saved = this.modulesThatAre('saved');
-    const adapted = [...this.modulesThatAre('adapted'), ...this.adaptedParameters];
+    const adapted = [...this.modulesThatAre('adapted'), ...this.#adaptedStacks];
     const differences = {
       rank: rank !== undefined && rank !== this.options.rank && this.options.rank,
       alpha: alpha !== undefined && alpha !== this.options.alpha && this.options.alpha,
@@ -166,11 +225,16 @@ export class LoraTargets {
     return [
       ...this.#targets
         .filter((target) => ![...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target)))
-        .map((target) => `the LoRA target ${String(target)} matches no module; the model has ${namesExcept('other')}`),
+        .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
       ...this.#modulesToSave
         .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))
         .map((suffix) => `modulesToSave has ${suffix}, but only these can be saved: ${namesExcept(...cannotBeSaved)}`),
       ...this.#refusals,
     ];
+  }
+
+  #isTarget(name: string, kind: ModuleKind): boolean {
+    if (this.#adapter === undefined) return this.#targets.some((target) => isTarget(name, kind, target));
+    return kind === 'experts' ? targetsParameter(this.#adapter, name) : targetsModule(this.#adapter, name, kind);
   }
 }

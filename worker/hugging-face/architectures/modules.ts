@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import type { Tf } from '../../engine/tf.ts';
 import {
@@ -25,7 +26,7 @@ import {
   trainableTokensHead,
 } from '../../program/layers.ts';
 import type { WeightMapping } from '../../program/pretrained.ts';
-import type { LoraTargets, ModuleKind } from './lora-targets.ts';
+import type { LoraSize, LoraTargets, ModuleKind } from './lora-targets.ts';
 
 const activations = {
   gelu: 'gelu',
@@ -69,6 +70,8 @@ export interface ExpertsOptions
   /** Of the experts' gates, by its name in config.json. */
   activation: Activation;
 }
+
+type ExpertsTarget = NonNullable<RoutedExpertsOptions['lora']>['targets'][number];
 
 interface ModuleOptions {
   initializerRange: number;
@@ -117,8 +120,7 @@ export class Modules {
     if (name === 'lm_head' && this.#trainsTokenRows(name, treatment))
       return trainableTokensHead({ ...this.#tokenRows(name), vocabSize: units });
     if (treatment !== 'adapted') return this.tf.layers.dense({ ...dense, trainable });
-    this.#mapAdapter(`${name}/`, name);
-    return loraDense({ ...dense, ...this.#options.lora!.options });
+    return loraDense({ ...dense, ...this.#options.lora!.options, ...this.#mapAdapter(`${name}/`, name) });
   }
 
   /** A linear layer of a classifier. It is trained in full even with LoRA. */
@@ -170,11 +172,15 @@ export class Modules {
     if (options.qkNorm) this.#map(name, { q_gamma: 'q_norm.weight', k_gamma: 'k_norm.weight' });
 
     const adapted = Object.entries(projections).filter(
-      ([, module]) => lora?.select(`${name}.${module}`, 'attention') === 'adapted',
+      ([, module]) => this.#select(`${name}.${module}`, 'attention').treatment === 'adapted',
     );
-    for (const [projection, module] of adapted) this.#mapAdapter(`${name}/${projection}_`, `${name}.${module}`);
+    const sizes = adapted.map(([projection, module]) =>
+      this.#mapAdapter(`${name}/${projection}_`, `${name}.${module}`),
+    );
+    if (sizes.some((size) => !isDeepStrictEqual(size, sizes[0])))
+      lora!.refuse('the projections of one attention differ in rank or alpha; remove lora to merge the adapter');
     const targets = adapted.map(([projection]) => projection as keyof typeof projections);
-    const adapters = lora && { lora: { ...lora.options, targets } };
+    const adapters = lora && { lora: { ...lora.options, ...sizes[0], targets } };
     const settings = { ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer };
     if (positions === undefined) return multiHeadAttention(settings);
     return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true, maxDocuments }));
@@ -214,6 +220,20 @@ export class Modules {
     if (options.useSelectionBias) map('selection_bias', `${router}.e_score_correction_bias`);
     if (options.useExpertScale) map('expert_scale', `${router}.per_expert_scale`);
 
+    const sizes: Partial<Record<ExpertsTarget, LoraSize>> = {};
+    const mapAdapter = (target: ExpertsTarget, peftName: string, wrapper: string) => {
+      const size = lora!.sizeOf(peftName);
+      const isRouter = target === 'router';
+      const adapts = isRouter ? `${name}/router` : `${name}/${target}_kernel`;
+      const adapter = { role: 'adapter', adapts, ...this.#scaleOf(size) } as const;
+      map(`${target}_lora_a`, `${wrapper}.lora_A.weight`, { ...adapter, layout: isRouter ? 'same' : 'stackedRows' });
+      map(`${target}_lora_b`, `${wrapper}.lora_B.weight`, { ...adapter, layout: isRouter ? 'same' : 'interleaved' });
+      sizes[target] = size;
+    };
+    const routerParameter = `${router}.${routerKey}`;
+    const adaptedRouter = (lora ?? mergedLora)?.selectRouter(routerParameter);
+    if (lora && adaptedRouter) mapAdapter('router', adaptedRouter, routerParameter.replace(/\.\w+$/, ''));
+
     const projections = ['gate_up', 'down'] as const;
     const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
     for (const projection of projections) {
@@ -225,18 +245,18 @@ export class Modules {
         otherKeys: [projection.split('_').map((part) => `${name}.*.${part}_proj.weight`)],
         ...(isAdapted && mergedLora && { adapterKeys }),
       });
-      if (!isAdapted || lora === undefined) continue;
-      const adapter = { role: 'adapter', adapts: `${name}/${projection}_kernel` } as const;
-      map(`${projection}_lora_a`, adapterKeys[0], { ...adapter, layout: 'stackedRows' });
-      map(`${projection}_lora_b`, adapterKeys[1], { ...adapter, layout: 'interleaved' });
+      if (isAdapted && lora) mapAdapter(projection, `${name}.${projection}_proj`, wrapper);
     }
+    const { rank = 0, alpha } = lora?.options ?? {};
+    const otherSizes = Object.entries(sizes).filter(([, size]) => !isDeepStrictEqual(size, { rank, alpha }));
+    const overrides = otherSizes.length > 0 && { overrides: Object.fromEntries(otherSizes) };
     return routedExperts({
       ...options,
       name,
       activation: activations[activation],
       loadBalancingWeight,
       kernelInitializer: this.#initializer,
-      ...(lora && { lora: { rank: lora.options.rank, alpha: lora.options.alpha, targets } }),
+      ...(lora && { lora: { rank, alpha, targets: Object.keys(sizes) as ExpertsTarget[], ...overrides } }),
     });
   }
 
@@ -250,9 +270,8 @@ export class Modules {
       return trainableTokensEmbedding({ ...this.#tokenRows(name), inputDim, outputDim });
     const options = { name, inputDim, outputDim, embeddingsInitializer: this.#initializer };
     if (treatment !== 'adapted') return this.tf.layers.embedding({ ...options, trainable });
-    this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
-    const { rank, alpha } = this.#options.lora!.options;
-    return loraEmbedding({ ...options, rank, alpha });
+    const size = this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
+    return loraEmbedding({ ...options, ...size });
   }
 
   /**
@@ -343,6 +362,7 @@ export class Modules {
   }
 
   #select(module: string, kind: ModuleKind) {
+    this.#options.mergedLora?.select(module, kind);
     const treatment = this.#options.lora?.select(module, kind);
     const isSaved = treatment === 'saved';
     return { treatment, trainable: this.#trainable || isSaved, role: isSaved ? 'saved' : 'backbone' } as const;
@@ -376,16 +396,16 @@ export class Modules {
     return { name: module, tokenIds, initializer: this.#initializer };
   }
 
-  #mapAdapter(prefix: string, module: string, [a, b] = ['lora_A.weight', 'lora_B.weight']): void {
-    for (const [weight, key] of Object.entries({ lora_a: a, lora_b: b })) {
-      const keys = [`${module}.${key}`];
-      this.weights.push({
-        name: prefix + weight,
-        keys,
-        layout: 'transposed',
-        role: 'adapter',
-        adapts: `${module}.weight`,
-      });
-    }
+  #mapAdapter(prefix: string, module: string, [a, b] = ['lora_A.weight', 'lora_B.weight']): LoraSize {
+    const size = this.#options.lora!.sizeOf(module);
+    const adapter = { layout: 'transposed', role: 'adapter', adapts: `${module}.weight` } as const;
+    for (const [weight, key] of Object.entries({ lora_a: a, lora_b: b }))
+      this.weights.push({ name: prefix + weight, keys: [`${module}.${key}`], ...adapter, ...this.#scaleOf(size) });
+    return size;
+  }
+
+  #scaleOf({ rank, alpha }: LoraSize): Pick<WeightMapping, 'scale'> {
+    const usual = this.#options.lora!.options;
+    return alpha / rank === usual.alpha / usual.rank ? {} : { scale: alpha / rank };
   }
 }

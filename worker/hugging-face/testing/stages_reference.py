@@ -3,6 +3,7 @@ import json
 import sys
 
 import peft
+import safetensors.torch
 import torch
 import transformers
 
@@ -31,6 +32,21 @@ def make_adapter(base, folder, settings, ids):
                 parameter.add_(0.2 * torch.randn_like(parameter))
     model.save_pretrained(folder)
     return logits_of(model, ids)
+
+
+def make_adapter_of_expert_modules(base, folder, names, ids):
+    """Saves an adapter as PEFT did with transformers 4, when the router and each expert's projections were modules."""
+    torch.manual_seed(0)
+    rank = 2
+    adapter = {}
+    for key, weight in safetensors.torch.load_file(f"{base}/model.safetensors").items():
+        module = key.removesuffix(".weight")
+        if module.rpartition(".")[2] in names:
+            adapter[f"base_model.model.{module}.lora_A.weight"] = 0.2 * torch.randn(rank, weight.shape[1])
+            adapter[f"base_model.model.{module}.lora_B.weight"] = 0.2 * torch.randn(weight.shape[0], rank)
+    peft.LoraConfig(r=rank, lora_alpha=6, target_modules=names, base_model_name_or_path=base).save_pretrained(folder)
+    safetensors.torch.save_file(adapter, f"{folder}/adapter_model.safetensors")
+    return logits_of(peft.PeftModel.from_pretrained(whole_model(base), folder), ids)
 
 
 def load_adapter(folder, ids):

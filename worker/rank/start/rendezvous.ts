@@ -148,6 +148,7 @@ export async function rendezvous(
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
   const referenced = await referToBaseModel(context, { compute, pretrained, shards }, restored, initialWeights);
   const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
+  if (config.rank === 0 && initialWeights !== undefined && !isRestored) await pretrained.checkAdapterBase();
   const baseFiles =
     config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
   const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));

@@ -20,7 +20,7 @@ import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import { shardNamesOf } from '../../model-files/read-weights.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
-import type { ModelLocation } from '../../program/pretrained.ts';
+import { lineageKey, type ModelLocation } from '../../program/pretrained.ts';
 import { isS3 } from '../../storage/location.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { Initialized } from '../compute/initialize.ts';
@@ -72,6 +72,18 @@ export class PretrainedFiles {
   async prefetch(weights: PretrainedWeights): Promise<void> {
     this.#weights = weights;
     if (this.#context.config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced) await this.digests();
+  }
+
+  /** On rank 0: throws WorkerError if the model is an adapter that was trained on other weights than its base has. */
+  async checkAdapterBase(): Promise<void> {
+    const { name, adapter } = this.#weights?.source ?? {};
+    const change = adapter?.baseFiles && baseFileChange(adapter.baseFiles, await this.digests());
+    if (change === undefined) return;
+    const problem = `the adapter ${adapter!.name} was trained on ${name}, whose file ${change}`;
+    const advice =
+      'restore it, or name a copy as base_model_name_or_path in adapter_config.json. ' +
+      `To use other weights on purpose, remove ${lineageKey}.baseFiles from base_config.json`;
+    throw new WorkerError({ class: 'configuration', reason: 'BaseModelChanged', message: `${problem}; ${advice}` });
   }
 
   /** Undefined unless the model starts from a Hugging Face model. */

@@ -222,7 +222,8 @@ export class Saver {
       onProgress: reporting(0),
       ...(onProgress && { onDownload: onProgress }),
     };
-    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
+    const baseFiles = this.#identity?.baseFiles;
+    await writeModel(outputPath, { ...model, baseFiles }, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });

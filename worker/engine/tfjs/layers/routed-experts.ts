@@ -23,6 +23,8 @@ export interface RoutingOptions {
 }
 
 export type ExpertProjection = 'gate_up' | 'down';
+type LoraTarget = ExpertProjection | 'router';
+type LoraSize = { rank: number; alpha?: number | undefined };
 
 export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   /** All experts of the layer. */
@@ -37,8 +39,11 @@ export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   loadBalancingWeight?: number;
   /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
   kernelInitializer?: Initializer;
-  /** Freezes the router and the experts, and gives each expert a LoRA adapter for each of `targets`. Default: none. */
-  lora?: { rank: number; alpha?: number | undefined; targets: readonly ExpertProjection[] };
+  /**
+   * Freezes the router and the experts, and adds a LoRA adapter for each of `targets`, to each expert or to the router.
+   * `overrides` gives a target another rank and alpha. Default: none.
+   */
+  lora?: LoraSize & { targets: readonly LoraTarget[]; overrides?: Partial<Record<LoraTarget, LoraSize>> };
 }
 
 /** The decisions of one router in a forward pass. */
@@ -71,7 +76,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   static readonly className = 'RoutedExperts';
   /** The field has the same name as in `tf.layers.dense`, because tracing looks there for a GELU. */
   private activation!: Activation;
-  private router!: LayerVariable;
+  private logits!: (rows: tf.Tensor) => tf.Tensor;
   private selectionBias: LayerVariable | undefined;
   private expertScale: LayerVariable | undefined;
   private gateUp!: Projection;
@@ -83,11 +88,12 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     const trainable = lora === undefined;
     const activationLayer = layers.activation({ name: 'unbuilt', activation });
     this.activation = (activationLayer as unknown as { activation: Activation }).activation;
-    this.router = this.createWeight('router', [numExperts, features], this.initializer, { trainable });
+    const router = this.createWeight('router', [numExperts, features], this.initializer, { trainable });
     if (useSelectionBias)
       this.selectionBias = this.createWeight('selection_bias', [numExperts], undefined, { trainable: false });
     if (useExpertScale)
       this.expertScale = this.createWeight('expert_scale', [numExperts], initializers.ones(), { trainable });
+    this.logits = this.routerLogits(router, features);
     this.gateUp = this.projection('gate_up', features, 2 * units);
     this.down = this.projection('down', units, features);
     this.built = true;
@@ -112,9 +118,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   /** Returns the experts of each row and their weights, both `[tokens, topK]`. */
   private route(rows: tf.Tensor): { experts: tf.Tensor; weights: tf.Tensor } {
     const { numExperts, scoring = 'softmax', normalize = true, scale = 1, loadBalancingWeight = 0 } = this.options;
-    // Rounded logits would tie, and choose other experts than float32 does. Mixed precision obeys `isFloat32`.
-    const attrs = { transposeA: false, transposeB: true, isFloat32: true };
-    const logits = tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: this.router.read() }, attrs);
+    const logits = this.logits(rows);
     const scores = scoring === 'softmax' ? tf.softmax(logits) : tf.sigmoid(logits);
     const experts = withoutGradient(scores, () => this.choose(scores));
     const probabilities = scoring === 'softmax' ? scores : normalized(scores);
@@ -151,22 +155,43 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     const trainable = lora === undefined;
     const kernel = this.createWeight(`${name}_kernel`, [numExperts, outputs, inputs], this.initializer, { trainable });
     const project: Projection = (x, experts) => groupedLinear(x, kernel.read(), experts, { sums });
-    if (!lora?.targets.includes(name)) return project;
-
-    const { rank, alpha = rank } = lora;
-    const uniform = initializers.randomUniform({ minval: -(inputs ** -0.5), maxval: inputs ** -0.5 });
-    const a = this.createWeight(`${name}_lora_a`, [numExperts, rank, inputs], uniform);
-    const b = this.createWeight(`${name}_lora_b`, [numExperts, outputs, rank]);
+    const adapter = this.createAdapter(name, [numExperts], inputs, outputs);
+    if (adapter === undefined) return project;
+    const { a, b, scale } = adapter;
     return (x, experts) => {
-      const reduced = tf.mul(groupedLinear(x, a.read(), experts), alpha / rank);
+      const reduced = tf.mul(groupedLinear(x, a.read(), experts), scale);
       const update = groupedLinear(reduced, b.read(), experts, { sums });
       return tf.add(project(x, experts), update);
     };
   }
 
+  private routerLogits(router: LayerVariable, features: number): (rows: tf.Tensor) => tf.Tensor {
+    const adapter = this.createAdapter('router', [], features, this.options.numExperts);
+    if (adapter === undefined) return (rows) => exactLinear(rows, router);
+    const { a, b, scale } = adapter;
+    return (rows) => tf.add(exactLinear(rows, router), exactLinear(tf.mul(exactLinear(rows, a), scale), b));
+  }
+
+  /** Undefined unless LoRA targets `name`. `stack` is the shape before the axes of a matrix. */
+  private createAdapter(name: LoraTarget, stack: number[], inputs: number, outputs: number) {
+    const { lora } = this.options;
+    if (!lora?.targets.includes(name)) return undefined;
+    const { rank, alpha = rank } = lora.overrides?.[name] ?? lora;
+    const uniform = initializers.randomUniform({ minval: -(inputs ** -0.5), maxval: inputs ** -0.5 });
+    const a = this.createWeight(`${name}_lora_a`, [...stack, rank, inputs], uniform);
+    const b = this.createWeight(`${name}_lora_b`, [...stack, outputs, rank]);
+    return { a, b, scale: alpha / rank };
+  }
+
   private get initializer(): Initializer {
     return this.options.kernelInitializer ?? initializers.randomNormal({ stddev: 0.02 });
   }
+}
+
+/** Rounded logits would tie, and choose other experts than float32 does. Mixed precision obeys `isFloat32`. */
+function exactLinear(rows: tf.Tensor, weight: LayerVariable): tf.Tensor {
+  const attrs = { transposeA: false, transposeB: true, isFloat32: true };
+  return tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: weight.read() }, attrs);
 }
 
 /** The epsilon is that of transformers. It keeps sigmoids that are all 0 from giving NaN. */
