@@ -184,6 +184,15 @@ describe('pod replacement', () => {
     assert.deepEqual(phases, ['False Succeeded', 'True RecoveryFailed']);
   });
 
+  it('succeeds a minute after rank 0 if another worker does not exit', () => {
+    const cluster = running(2);
+    cluster.terminate('vgg-w0-a1', 0);
+    wait(cluster, 59);
+    assert.equal(cluster.status.phase, 'Running');
+    wait(cluster, 1);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Succeeded', attempt: 1 });
+  });
+
   const obstacles: Record<string, (cluster: SimulatedCluster) => void> = {
     'a survivor gives up': (cluster) => cluster.terminate('vgg-w0-a1', 10),
     'the replacement does not match the survivors': (cluster) => cluster.terminate('vgg-w1-a2', 2),

@@ -17,7 +17,7 @@ import { canShrinkInstead } from '../elastic/facts.ts';
 import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
-import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from '../failure/suspect.ts';
+import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
 import { isAwaited, removePods } from '../removal.ts';
@@ -58,20 +58,20 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const group = groupOf(observed, job);
   const { members, missing, wasComplete, terminations } = group;
   const delaysMs: number[] = [];
-  const outcome = outcomeOf(observed, group);
-  if (outcome === 'succeeded') return succeed(observed, job);
-  const [termination, ...more] = outcome === 'exiting' ? [] : terminations;
+  const successMs = untilSuccessMs(observed, group);
+  const isExiting = successMs !== undefined;
+  if (isExiting && successMs <= 0) return succeed(observed, job);
+  if (isExiting) delaysMs.push(successMs);
+  const [termination, ...more] = isExiting ? [] : terminations;
   if (termination !== undefined) {
     const others = members.filter(({ state: { kind } }) => kind === 'running' || kind === 'waiting').length;
     const first = rootCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
     if (first.kind === 'known') return endAfterFailure(observed, job, group, first.termination);
     delaysMs.push(first.delayMs);
-  } else if (missing.length === 0 && members.every(({ state }) => state.kind === 'succeeded')) {
-    return succeed(observed, job);
   }
 
   const memberPods = members.map(({ pod }) => pod);
-  const unresponsive = outcome === 'exiting' ? undefined : unresponsiveWorker(observed, job, memberPods);
+  const unresponsive = isExiting ? undefined : unresponsiveWorker(observed, job, memberPods);
   if (unresponsive && unresponsive.leftMs <= 0) return endAfterFailure(observed, job, group, unresponsive.termination);
   const problem = rejoinProblem(observed, job, group);
   if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
@@ -163,20 +163,25 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
 /** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */
 const shutdownNoticeMs = 120_000;
 
+/** A worker that has missed the last message of rank 0 would wait for a replacement instead of exiting. */
+const exitMs = 60_000;
+
 /**
  * Rank 0 exits with 0 only after all ranks have finished and the result is stored. The job then waits only for the exit
  * codes that can still arrive. A worker that has failed by itself meanwhile still fails the attempt.
+ * @returns the time until the job succeeds, or undefined if it has not finished
  */
-function outcomeOf(observed: Observed, { members, terminations }: Group): 'succeeded' | 'exiting' | undefined {
+function untilSuccessMs(observed: Observed, { members, terminations }: Group): number | undefined {
   const { succeededAttempt, status, nodes } = observed;
   const hasRank0Succeeded =
     succeededAttempt === podAttemptOf(status, 0) ||
     members.some(({ pod, state }) => indexOf(pod) === 0 && state.kind === 'succeeded');
   if (!hasRank0Succeeded || terminations.some(isOwnFailure)) return undefined;
   // A replacement has no group left to join.
-  if (isRecovering(status)) return 'succeeded';
-  const isExiting = members.some(({ pod, state }) => state.kind === 'running' && !nodeLossOf(pod, nodes));
-  return isExiting || members.some(({ state }) => state.kind === 'waiting') ? 'exiting' : 'succeeded';
+  if (isRecovering(status)) return 0;
+  const mayExit = ({ pod, state }: Member) =>
+    (state.kind === 'running' || state.kind === 'waiting') && nodeLossOf(pod, nodes) === undefined;
+  return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
 }
 
 /** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */
