@@ -86,7 +86,7 @@ describe('hayate export', () => {
       mkdirSync(join(root, '.hayate/work/default'), { recursive: true });
       symlinkSync('../.uid/uid-a', join(root, '.hayate/work/default/vgg'));
       written = [];
-      terminal = { cwd: root, write: (text: string) => written.push(text) } as unknown as Terminal;
+      terminal = { cwd: root, now: () => 0, write: (text: string) => written.push(text) } as unknown as Terminal;
       process.chdir(root);
     });
     afterEach(() => process.chdir(before));
