@@ -242,7 +242,7 @@ export const workerReport = z.object({
   /** Progress of writing rank 0's part of a large checkpoint. */
   saving: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
-  loading: z.object({ tensors: z.int(), total: z.int() }).optional(),
+  loading: z.object({ tensors: z.int(), total: z.int(), remainingSeconds: z.int().optional() }).optional(),
   /** Elapsed time of the attempt's first step, while it runs. */
   firstStepSeconds: z.number().optional(),
   /** Elapsed time of a validation with its completions, while it runs. */

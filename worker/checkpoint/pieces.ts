@@ -1,4 +1,5 @@
-import type { Shard, StateTensor } from '../graph/saved-model.ts';
+import type { Floats } from '../engine/tensor.ts';
+import type { HostTensor, Shard } from '../graph/saved-model.ts';
 import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
@@ -7,17 +8,16 @@ import { type ElementRange, rangeOf } from './shards.ts';
  * These travel down a tree, so that a rank connects to only a few others.
  */
 
-/** Values of a flattened tensor. Value k is element `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
+/** Bytes of a flattened tensor. Byte k belongs at `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
 export interface Piece {
   name: string;
   first: number;
   width: number;
   stride: number;
-  /** The k of the first value in `data`. */
+  /** The k of the first byte in `data`. */
   offset: number;
   /** The level of the tree at which the piece is divided next. It is 0 on the rank that has read it. */
   depth: number;
-  /** Float32 values. As bytes, they need no alignment, and a word of NF4 codes that reads as NaN keeps its bits. */
   data: Uint8Array;
 }
 
@@ -34,31 +34,32 @@ export interface Peers {
 /** Consecutive elements by default, or the `width` columns from `first` on of a matrix with `stride` columns. */
 export function pieceOf(
   name: string,
-  { buffer, byteOffset, byteLength, length }: Float32Array,
+  { buffer, byteOffset, byteLength, length, BYTES_PER_ELEMENT: size }: Floats,
   { first, width = length, stride = width }: { first: number; width?: number; stride?: number },
 ): Piece {
-  return { name, first, width, stride, offset: 0, depth: 0, data: new Uint8Array(buffer, byteOffset, byteLength) };
+  const data = new Uint8Array(buffer, byteOffset, byteLength);
+  return { name, first: size * first, width: size * width, stride: size * stride, offset: 0, depth: 0, data };
 }
 
-function within(piece: Piece, range: ElementRange): Piece {
+function within(piece: Piece, target: HostTensor, range: ElementRange): Piece {
   const { first, width, stride, offset, data } = piece;
-  const valuesBefore = (element: number) => {
-    const distance = Math.max(0, element - first);
+  const bytesBefore = (element: number) => {
+    const distance = Math.max(0, element * target.data.BYTES_PER_ELEMENT - first);
     return Math.max(offset, Math.floor(distance / stride) * width + Math.min(width, distance % stride));
   };
-  const start = valuesBefore(range.first);
-  const end = valuesBefore(range.end);
-  return { ...piece, offset: start, data: data.subarray(4 * (start - offset), 4 * (end - offset)) };
+  const start = bytesBefore(range.first);
+  const end = bytesBefore(range.end);
+  return { ...piece, offset: start, data: data.subarray(start - offset, end - offset) };
 }
 
 /** Throws RangeError unless `target` holds all elements of the piece. */
-export function placePiece({ first, width, stride, offset, data }: Piece, target: StateTensor): void {
+export function placePiece({ first, width, stride, offset, data }: Piece, target: HostTensor): void {
   const bytes = new Uint8Array(target.data.buffer, target.data.byteOffset, target.data.byteLength);
-  const start = first - rangeOf(target).first;
+  const start = first - rangeOf(target).first * target.data.BYTES_PER_ELEMENT;
   for (let at = 0; at < data.length; ) {
-    const k = offset + at / 4;
-    const run = data.subarray(at, at + 4 * (width - (k % width)));
-    bytes.set(run, 4 * (start + Math.floor(k / width) * stride + (k % width)));
+    const k = offset + at;
+    const run = data.subarray(at, at + width - (k % width));
+    bytes.set(run, start + Math.floor(k / width) * stride + (k % width));
     at += run.length;
   }
 }
@@ -95,25 +96,25 @@ export function planRoutes(own: Shard): Route[] {
 }
 
 /**
- * Places this rank's part of a piece, and sends the rest on. Resolves once all values are in the state buffers of their
- * ranks. A replicated tensor is not sent, because the ranks get those from rank 0.
+ * Places this rank's part of a piece, and sends the rest on. Resolves once all values are in the targets of their ranks.
+ * A replicated tensor is not sent, because the ranks get those from rank 0.
  * @param peers required if `target` is a shard
  * @param place may run {@link placePiece} on another thread
  */
 export async function distribute(
   piece: Piece,
-  target: StateTensor,
+  target: HostTensor,
   peers: Peers | undefined,
-  place: (piece: Piece, target: StateTensor) => void | Promise<void> = placePiece,
+  place: (piece: Piece, target: HostTensor) => void | Promise<void> = placePiece,
 ): Promise<void> {
-  await place(within(piece, rangeOf(target)), target);
+  await place(within(piece, target, rangeOf(target)), target);
   if (target.shard === undefined) return;
   const { rank, worldSize, send } = peers!;
   const { count } = target.shard;
   const heldBy = (holder: number) => rangeOf({ ...target, shard: { index: holder % count, count } });
   const sending = planRoutes({ index: rank, count: worldSize }).map(async ({ via, first, end, depth }) => {
     const isOneCopy = Math.floor(first / count) === Math.floor((end - 1) / count);
-    const part = isOneCopy ? within(piece, { first: heldBy(first).first, end: heldBy(end - 1).end }) : piece;
+    const part = isOneCopy ? within(piece, target, { first: heldBy(first).first, end: heldBy(end - 1).end }) : piece;
     if (depth >= piece.depth && part.data.length > 0) await send(via, { ...part, depth: depth + 1 });
   });
   await Promise.all(sending);

@@ -25,8 +25,11 @@ export interface CheckpointRequirements {
   initial: TrainingState;
   /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
-  /** Fills `initial` with the state of step 0. Its frozen weights replace a corrupt file, if the digests match. */
-  initialize?: (() => Promise<unknown>) | undefined;
+  /**
+   * Fills `initial` with the state of step 0, but with `refersToBase` not the weights of the base model. Its frozen
+   * weights replace a corrupt file, if the digests match.
+   */
+  initialize?: ((refersToBase: boolean) => Promise<unknown>) | undefined;
   /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
   onPeers?: ((task: ShardTask) => Promise<readonly string[]>) | undefined;
   /** Set together with `onPeers`. */
@@ -179,7 +182,7 @@ async function reinitializeFrozen(
   { initial: { frozen = [] }, initialize, onPeers }: CheckpointRequirements,
 ): Promise<boolean> {
   if (initialize === undefined) return false;
-  await initialize();
+  await initialize(layout.referenced.length > 0);
   const referenced = namesOf(layout.referenced);
   const tensors = splitFrozen(frozen, referenced).stored;
   const theirs = (await onPeers?.({ kind: 'digest', part: 'frozen', referenced })) ?? [];

@@ -1,4 +1,5 @@
-import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
+import type { Floats } from '../engine/tensor.ts';
+import type { HostTensor, StateTensor, TensorSpec } from '../graph/saved-model.ts';
 import { heldElements, sharded, takeShard } from './shards.ts';
 import type { TrainingState } from './state.ts';
 
@@ -71,7 +72,7 @@ export const chunkBytes = 16 << 20;
 export const blockBytes = 8 << 20;
 
 /** Splits `data` into views of at most `maxBytes`. */
-export function byteChunks({ buffer, byteOffset, byteLength }: Float32Array, maxBytes = chunkBytes): Uint8Array[] {
+export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes = chunkBytes): Uint8Array[] {
   return Array.from({ length: Math.ceil(byteLength / maxBytes) }, (_, index) => {
     const at = index * maxBytes;
     return new Uint8Array(buffer, byteOffset + at, Math.min(maxBytes, byteLength - at));
@@ -82,12 +83,17 @@ export function byteChunks({ buffer, byteOffset, byteLength }: Float32Array, max
 export interface PackedTensor extends TensorSpec {
   buffer: ArrayBufferLike;
   byteOffset: number;
+  isBfloat16: boolean;
 }
 
-export function packTensor({ data: { buffer, byteOffset }, ...spec }: StateTensor): PackedTensor {
-  return { ...specOf(spec), buffer, byteOffset };
+export function packTensor({ data, ...spec }: HostTensor): PackedTensor {
+  return { ...specOf(spec), buffer: data.buffer, byteOffset: data.byteOffset, isBfloat16: data instanceof Uint16Array };
 }
 
-export function unpackTensor({ buffer, byteOffset, ...spec }: PackedTensor): StateTensor {
-  return { ...spec, data: new Float32Array(buffer, byteOffset, heldElements(spec)) };
+export function unpackTensor({ buffer, byteOffset, isBfloat16, ...spec }: PackedTensor): HostTensor {
+  return { ...spec, data: floatsIn(buffer, byteOffset, heldElements(spec), isBfloat16) };
+}
+
+export function floatsIn(buffer: ArrayBufferLike, byteOffset: number, length: number, isBfloat16: boolean): Floats {
+  return isBfloat16 ? new Uint16Array(buffer, byteOffset, length) : new Float32Array(buffer, byteOffset, length);
 }

@@ -24,6 +24,7 @@ import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../validation/monitor.ts';
 import { checkEpochs } from '../validation/schedule.ts';
+import { expectedBaseWeights } from './base-weights.ts';
 import type { Candidate } from './budget/estimate.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
@@ -124,6 +125,8 @@ export interface CompiledTraining {
   gathers: WeightGathers | undefined;
   device: 'cpu' | 'gpu';
   initializers: StateInitializers;
+  /** See {@link expectedBaseWeights}. */
+  baseWeights: ReadonlySet<string>;
   /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
   readonly initial: TrainingState;
   model: SavedModel;
@@ -215,6 +218,7 @@ export async function planTraining(
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,
+    baseWeights: expectedBaseWeights(request, model, initializers),
     model,
     objective,
     ...(validation &&
@@ -258,7 +262,7 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string {
 export function hostBytes(planned: PlannedTraining, worldSize: number): number {
   const step = { ...planned, countsAhead: planned.counts !== undefined };
   const engineBytes = planned.device === 'cpu' ? peakBytes(planned) : 0;
-  return stateHostBytes(planned, worldSize) + stepHostBytes(step, worldSize) + engineBytes;
+  return stateHostBytes(planned, { ...planned.machine, worldSize }) + stepHostBytes(step, worldSize) + engineBytes;
 }
 
 /** Says so if a pod needs more host memory than its spec states. */
@@ -284,6 +288,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     awaitsAll: training.update.awaitsAll,
     sharding: training.sharding.kind,
     layout: stateLayout(training, request),
+    bfloat16Weights: bfloat16WeightsOf(training.graph),
     hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, request.ranks?.worldSize ?? 1),
     planHash: planHash(training),
@@ -311,6 +316,10 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
       training.strategy.microBatches === 1 &&
       !training.skipVote,
   };
+}
+
+function bfloat16WeightsOf({ constants, values }: Graph): Set<string> {
+  return new Set(constants.flatMap(({ value, weight }) => (weight && values[value]!.storage === 'bf16' ? weight : [])));
 }
 
 function withRepeats(training: PlannedTraining): Bucket[] {

@@ -5,6 +5,7 @@ import type { Plan } from '../memory/plan.ts';
 import { type Estimate, updateSeconds } from './budget/estimate.ts';
 import { withAllocatorMargin } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
+import { expectedBaseWeights } from './base-weights.ts';
 import { stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { stateInitializers } from './initial-state.ts';
 import { secondsOfKernels } from './machine.ts';
@@ -143,10 +144,11 @@ export class Estimator {
 
   #stateBytes(kind: ShardingKind): number {
     if (!this.#stateHostBytes.has(kind)) {
-      const { traces, machine } = this.#builder;
+      const { request, traces, machine } = this.#builder;
       const initializers = stateInitializers(traces.training, traces.optimizer);
       const sharding = plannedSharding(traces.training.graph, kind, machine);
-      this.#stateHostBytes.set(kind, stateHostBytes({ initializers, sharding, ...machine }, machine.worldSize));
+      const baseWeights = expectedBaseWeights(request, traces.training.described.model, initializers);
+      this.#stateHostBytes.set(kind, stateHostBytes({ initializers, sharding, baseWeights }, machine));
     }
     return this.#stateHostBytes.get(kind)!;
   }

@@ -1,11 +1,14 @@
+import { splitFrozen } from '../checkpoint/frozen.ts';
 import { allTensors, hasShardedWeights, shardCount, totalBytes } from '../checkpoint/state-buffer.ts';
 import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { OptimizerOptions } from '../program/define.ts';
+import { planRounds, stagingBytes } from './base-weights.ts';
 import { communicationBytes } from './budget/peak.ts';
 import { type StateInitializers, stateLayout } from './initial-state.ts';
+import type { Machine } from './machine.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 
 /*
@@ -19,18 +22,23 @@ export const runtimeBytes = { cpu: 2 ** 30, gpu: 6 * 2 ** 30 };
 interface State {
   initializers: StateInitializers;
   sharding: PlannedSharding;
-  device: 'cpu' | 'gpu';
+  baseWeights: ReadonlySet<string>;
 }
 
-/** The runtime, the state buffer and its copies. */
-export function stateHostBytes(state: State, worldSize: number): number {
+/** The runtime, the state buffer and its copies, and the memory that the weights of the base model pass through. */
+export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
+  const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
   // At most two ranks hold the in-memory snapshot, but all pods have the same request.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
-  // Rank 0 holds one whole tensor while it exports sharded weights.
+  const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
+  // XLA copies what it sends to a GPU into page-locked memory.
+  const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
+  // Rank 0, but no other rank of its pod, holds one whole tensor while it exports sharded weights.
   const largestBytes = allTensors(state.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
-  const exportBytes = hasShardedWeights(layout) ? largestBytes : 0;
-  return runtimeBytes[state.device] + totalBytes(allTensors(layout)) + snapshotBytes + exportBytes;
+  const exportBytes = hasShardedWeights(layout) ? Math.ceil(largestBytes / ranksPerPod) : 0;
+  const heldBytes = totalBytes([...layout.tensors, ...stored]);
+  return runtimeBytes[device] + heldBytes + snapshotBytes + Math.max(loadBytes, exportBytes);
 }
 
 interface Step {

@@ -12,6 +12,7 @@ import type { KernelWork } from './recomputation/costs.ts';
  */
 export interface Machine extends Required<PodRanks> {
   device: EngineSettings['device'];
+  precision: EngineSettings['precision'];
   /** The memory budget of a rank, or infinity. */
   deviceBytes: number;
   /** Of a pod, or infinity. */
@@ -79,6 +80,7 @@ export function machineOf(
   const localBitsPerSecond = gpu ? 8 * gpuLinkEfficiency * gpu.linkBytesPerSecond : loopbackBitsPerSecond;
   return {
     device: gpu ? 'gpu' : 'cpu',
+    precision,
     worldSize,
     ranksPerPod,
     deviceBytes: options.budgetBytes ?? Infinity,

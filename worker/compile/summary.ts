@@ -31,6 +31,8 @@ export interface BuildSummary {
   sharding: ShardingKind;
   /** What this rank holds of the state. */
   layout: StateLayout;
+  /** The frozen weights that the device holds in bfloat16. */
+  bfloat16Weights: ReadonlySet<string>;
   hasInitialWeights: boolean;
   /** Host memory to request for this rank. */
   hostBytes: number;

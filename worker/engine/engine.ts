@@ -3,7 +3,7 @@ import type { Level, Phase } from '../communication/types.ts';
 import type { CommunicationBuffer, Computation, ElementType } from './computation.ts';
 import type { GpuMemory } from './device-memory.ts';
 import type { KernelCall } from './kernel-call.ts';
-import type { DType, Handle, HostData } from './tensor.ts';
+import type { DType, Floats, Handle, HostData } from './tensor.ts';
 import type { Updates } from './updates.ts';
 
 /** `wasm`, `cpu` and `node` are TensorFlow.js backends. `xla` compiles the step. */
@@ -44,8 +44,11 @@ export interface Engine extends Diagnostics {
   readonly transfers?: Transfers | undefined;
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly allReduce?: DeviceAllReduce | undefined;
-  /** Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`. */
-  upload(data: HostData, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
+  /**
+   * Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`, and only the
+   * storage `bf16` takes data in bfloat16.
+   */
+  upload(data: HostData | Floats, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
   /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[];
   /** Releases a handle. The buffer is freed with its last handle. */

@@ -1,5 +1,6 @@
 import { nf4Wasm } from './generated/nf4.ts';
 import { elementsOf } from './tensor.ts';
+import { transposeMatrix } from './transpose.ts';
 
 /*
  * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"), with the values of bitsandbytes without double quantization.
@@ -101,22 +102,4 @@ export function dequantizeNf4(packed: Float32Array, values: Float32Array): Float
     part.set(floats.subarray(0, part.length));
   }
   return values;
-}
-
-/** With a `window`, reverses all axes of `[rows, inputs, window]`. */
-export function transposeMatrix(
-  values: Float32Array,
-  rows: number,
-  transposed: Float32Array = new Float32Array(values.length),
-  window = 1,
-): Float32Array {
-  const columns = values.length / rows;
-  // A band of rows fills whole cache lines of the result.
-  for (let band = 0; band < rows; band += 16) {
-    const end = Math.min(rows, band + 16);
-    for (let position = 0, to = 0; position < window; position++)
-      for (let column = position; column < columns; column += window, to += rows)
-        for (let row = band; row < end; row++) transposed[to + row] = values[row * columns + column]!;
-  }
-  return transposed;
 }

@@ -4,6 +4,13 @@ export type DType = 'float32' | 'int32' | 'bool';
 /** Elements of a tensor on the host, row-major, in the array type of its {@link DType}. */
 export type HostData = Float32Array | Int32Array | Uint8Array;
 
+/** Values in float32, or the bits of values in bfloat16. */
+export type Floats = Float32Array | Uint16Array;
+
+export function floatsLike<T extends Floats>(values: T, length: number): T {
+  return (values instanceof Uint16Array ? new Uint16Array(length) : new Float32Array(length)) as T;
+}
+
 /** A tensor in the memory of an engine. Handles with the same `buffer` share their memory. */
 export interface Handle {
   readonly buffer: object;

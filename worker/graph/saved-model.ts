@@ -1,3 +1,4 @@
+import type { Floats } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 
@@ -18,6 +19,11 @@ export interface TensorSpec {
 /** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
 export interface StateTensor extends TensorSpec {
   data: Float32Array;
+}
+
+/** Unlike a tensor of the state, a weight on its way to the device may be in bfloat16. */
+export interface HostTensor extends TensorSpec {
+  data: Floats;
 }
 
 /** A model in the TensorFlow.js Layers format. */

@@ -12,6 +12,7 @@ import { trainedModel, type WriteOptions, writeModel } from '../export/write-mod
 import { exportModel, isDamaged, loadModel, loadRemoteModel } from '../inspect/model.ts';
 import type { TrainedModel } from '../model-files/layers-format.ts';
 import type { TrainingProgram } from '../program/define.ts';
+import { BaseWeights } from '../rank/compute/base-weights.ts';
 import { initialize } from '../rank/compute/initialize.ts';
 import { Saver } from '../rank/state/saver.ts';
 import { defaultStorage as storage } from '../storage/open-storage.ts';
@@ -53,9 +54,11 @@ describe('a checkpoint that refers to its base model @integration', function () 
     const { training, state } = await load(folder, options);
     const source = training.model.pretrained!.source!;
     const { match } = await initialize(training, {
-      state,
+      state: allocateState(training.initializers),
       initialWeights: { source: source.name, context: context() },
+      refersToBase: true,
     });
+    const { stored, referenced } = splitFrozen(state.frozen!, match!.referenced);
     for (const { data } of state.tensors) data.set(data.map((_, at) => Math.sin(at)));
     const handlers = { watch: <T>(_: number, write: Promise<T>) => write, onSaved() {}, onFailure: assert.ifError };
     const saver = new Saver({ directory: root, jobUid: 'job', attempt: 1, keep: 1, storage, ...handlers });
@@ -64,7 +67,7 @@ describe('a checkpoint that refers to its base model @integration', function () 
     const identity: JobIdentity = { aspects: {}, builtin: '', program: [], parameters: {}, schedule, baseFiles };
     await saver.begin({ ...job, uid: 'job' });
     saver.setIdentity(identity);
-    saver.setModel(training.model, { tensors: state.frozen!, referenced: match!.ofBaseModel! });
+    saver.setModel(training.model, { tensors: stored, referenced });
     saver.save({ step: 1, tensors: state.tensors }, undefined);
     await saver.flush();
     const inMemory = trainedModel(training.model, state);
@@ -157,9 +160,8 @@ describe('a checkpoint that refers to its base model @integration', function () 
     const initial = allocateState(training.initializers);
     const { newest } = await readNewest(root, { jobUid: 'job', initial, steps: 1 }, storage);
     assert.equal(newest!.frozen.length, 1);
-    const { referenced: frozen } = splitFrozen(initial.frozen!, namesOf(newest!.referenced));
-    const initialWeights = { source: join(root, 'base'), context: context() };
-    await initialize(training, { state: { step: 0, tensors: [], frozen }, initialWeights, isBaseOnly: true });
+    const names = namesOf(newest!.referenced);
+    await new BaseWeights(training).read({ state: { tensors: splitFrozen(initial.frozen!, names).referenced }, names });
     assert.deepEqual(allTensors(initial), allTensors(state));
   });
 

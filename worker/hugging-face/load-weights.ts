@@ -6,7 +6,7 @@ import { type DownloadProgress, isWeights, maxBytesOf, type Repository } from '.
 import { readConfined } from '../io/local-files.ts';
 import { listNames, type WeightMatch } from '../model-files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../model-files/read-weights.ts';
-import type { SourceTensor, StreamedTensor } from '../model-files/source-tensor.ts';
+import { type SourceTensor, type StreamedTensor, withBfloat16Of } from '../model-files/source-tensor.ts';
 import {
   concatenated,
   partOf,
@@ -297,7 +297,7 @@ function sourceOf(
   adapter: AdapterWeights | undefined,
 ): SourceTensor {
   const { name, layout, keys, isMerged } = mapping;
-  const whole = concatenated(name, shape, parts);
+  const whole = withBfloat16Of(concatenated(name, shape, parts), parts);
   // A merged head that starts from a tied embedding gets an update of its own.
   const storedAs = JSON.stringify([parts.map((part) => part.name), isMerged && keys]);
   if (adapter !== undefined && isOfExperts(mapping)) return { ...adapter.applyToExperts(mapping, whole), storedAs };

@@ -1,5 +1,5 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
-import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
+import { type WorkerReport, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -82,9 +82,11 @@ export function matchWeights(
 }
 
 /** What the user is told about a match. */
-export interface MatchSummary extends Pick<WeightMatch, 'ofBaseModel'> {
+export interface MatchSummary {
   messages: readonly string[];
   isPoor: boolean;
+  /** The frozen weights that were not read, since they go from the base model straight to the device. */
+  referenced: readonly string[];
 }
 
 /** Whether the match is probably a mistake: most weights are missing, or a frozen weight is. */
@@ -112,6 +114,12 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
       ? []
       : ['to load a layer from the file, give it the name that the file uses']),
   ];
+}
+
+/** @param fraction of the bytes of `total` tensors, which has taken `elapsedMs` */
+export function loadingProgress(fraction: number, total: number, elapsedMs: number): WorkerReport['loading'] {
+  const remainingSeconds = Math.ceil(((1 / fraction - 1) * elapsedMs) / 1000);
+  return { tensors: Math.round(fraction * total), total, remainingSeconds };
 }
 
 const shownNames = 6;

@@ -5,7 +5,7 @@ import { type ReadableFile, readBytes } from '../checkpoint/file.ts';
 import { decodeLayout } from '../checkpoint/format.ts';
 import { openFrozen } from '../checkpoint/frozen.ts';
 import type { ElementRange } from '../checkpoint/shards.ts';
-import { chunkBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
+import { byteChunks, chunkBytes, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { openTensors } from '../checkpoint/tensor-file.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { fromBfloat16 } from '../engine/xla/bfloat16.ts';
@@ -188,7 +188,16 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
 
 function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {
   if (!(values.offset + storedBytes(values) <= file.bytes)) throw new Error(`it is truncated in tensor ${spec.name}`);
-  return { ...spec, chunks: (range) => floatChunks(file, values, range) };
+  const chunks: StreamedTensor['chunks'] = (range) => floatChunks(file, values, range);
+  if (values.type === 'BF16')
+    chunks.readBfloat16 = async (target, first) => {
+      let offset = values.offset + 2 * first;
+      for (const bytes of byteChunks(target)) {
+        if ((await file.read(offset, bytes)) < bytes.length) throw new Error('it is truncated');
+        offset += bytes.length;
+      }
+    };
+  return { ...spec, chunks };
 }
 
 function messageOf(error: unknown): string {

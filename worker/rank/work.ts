@@ -14,6 +14,7 @@ import { RecoveryPeer } from '../membership/recovery/service.ts';
 import { type EarlyStoppingState, updateEarlyStopping } from '../validation/early-stopping.ts';
 import type { Monitor } from '../validation/monitor.ts';
 import type { ComputeLink, Finished, Report } from './compute/link.ts';
+import type { StartupProgress } from './compute/messages.ts';
 import { type Context, times } from './context.ts';
 import { explainFailure } from './fabric/diagnosis.ts';
 import { type Group, openGroup } from './group/group.ts';
@@ -206,9 +207,9 @@ class Attempt {
         await this.#openShards(group, buffer, { reading, sharding: built.sharding });
       return { saver: this.#saver, shards: this.#shards };
     };
-    const onDownload = (download: Transfer) => this.#onReport({ kind: 'progress', download });
+    const onProgress = (progress: StartupProgress) => this.#onReport({ kind: 'progress', ...progress });
     const onPhase = (phase: StartupPhase) => telemetry.enter(phase);
-    const parts = { group, backend, compute, openStorage, onDownload, onPhase, retained, pretrained: this.#pretrained };
+    const parts = { group, backend, compute, openStorage, onProgress, onPhase, retained, pretrained: this.#pretrained };
     return await this.#failure.race(rendezvous(this.#context, { ...parts, earlyLoad: this.#earlyLoad, build: built }));
   }
 

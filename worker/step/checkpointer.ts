@@ -1,6 +1,7 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardCount, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
+import { stateLayout } from '../compile/initial-state.ts';
 import type { AfterStep, AfterStepInputs } from './after-step.ts';
 import { MemorySnapshots } from './memory-snapshots.ts';
 import type { RunRequest } from './messages.ts';
@@ -26,7 +27,7 @@ export class Checkpointer {
   #snapshotStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
-    this.saves = request.rank === 0 || shardCount(trainer.held) !== undefined;
+    this.saves = request.rank === 0 || shardCount(stateLayout(request.training)) !== undefined;
     this.#request = request;
     this.#trainer = trainer;
     this.#voteBucket = shardingOf(request.training.buckets)?.checkpointVote;

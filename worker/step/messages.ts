@@ -4,6 +4,7 @@ import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import type { DeviceMemory } from '../engine/engine.ts';
+import type { Handle } from '../engine/tensor.ts';
 import type { ValidationReport } from '../membership/generated/control.ts';
 import type { RecordedStep } from '../timeline/recorded-step.ts';
 import type { ValidationOutcome } from '../validation/early-stopping.ts';
@@ -51,6 +52,8 @@ export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
   state: TrainingState;
+  /** The frozen weights that are on the device already, by name. `state` lacks them, and the run frees them. */
+  uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
    * If set, snapshots overwrite the tensors of `state` while nobody holds this lock, and their reader must check them
    * for non-finite values. Otherwise each snapshot is a new copy.

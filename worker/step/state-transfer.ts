@@ -1,14 +1,14 @@
 import { shardElements } from '../communication/schedule/sharding.ts';
 import type { Engine, Transfer } from '../engine/engine.ts';
-import { elementsOf, type Handle } from '../engine/tensor.ts';
-import type { StateTensor } from '../graph/saved-model.ts';
+import { elementsOf, floatsLike, type Handle } from '../engine/tensor.ts';
+import type { HostTensor, StateTensor } from '../graph/saved-model.ts';
 
 /** A tensor of the state as an engine holds it. A shard is flat, and padded with zeros to the length of the first. */
-export function padded({ shape, shard, data }: StateTensor): { shape: readonly number[]; data: Float32Array } {
+export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape: readonly number[]; data: T['data'] } {
   if (shard === undefined) return { shape, data };
   const length = shardElements(elementsOf(shape), shard.count);
   if (length === data.length) return { shape: [length], data };
-  const copy = new Float32Array(length);
+  const copy = floatsLike(data, length);
   copy.set(data);
   return { shape: [length], data: copy };
 }

@@ -68,7 +68,7 @@ export class Trainer {
     const { engine, seed } = training.request;
     const held = takeShards(state, stateLayout(training, { rank }));
     const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
-    const ledger = openLedger(engine, graph, weights, rank);
+    const ledger = openLedger(engine, graph, weights, request);
     this.#request = request;
     this.#completedSteps = state.step;
     this.weights = weights;

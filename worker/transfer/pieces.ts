@@ -73,7 +73,7 @@ export class PieceSender implements Disposable {
     const client = await this.#connect(rank);
     // A call is not retried: a late duplicate could overwrite values that the receiver has loaded since.
     for (let at = 0; at < data.length; at += chunkBytes) {
-      const message = { ...place, attempt, offset: offset + at / 4, data: data.subarray(at, at + chunkBytes) };
+      const message = { ...place, attempt, offset: offset + at, data: data.subarray(at, at + chunkBytes) };
       const { lostRank, error } = await new Promise<Placed>((resolve, reject) =>
         client.put(message, new grpc.Metadata(), { deadline: Date.now() + timeoutMs }, (failure, placed) => {
           if (!failure) return resolve(placed);

@@ -109,11 +109,11 @@ function startupOf(
   if (tokenizedRows !== undefined) activities.push([`tokenizing the data, ${tokenizedRows} rows`]);
   if (download && download.bytes < download.totalBytes)
     activities.push([transferText(download), download.bytes / download.totalBytes]);
-  else if (loading)
-    activities.push([
-      `loading the weights, ${loading.tensors}/${loading.total} tensors`,
-      loading.tensors / loading.total,
-    ]);
+  else if (loading) {
+    const { tensors, total, remainingSeconds } = loading;
+    const left = remainingSeconds ? `, ${formatRoundedSeconds(remainingSeconds)} left` : '';
+    activities.push([`loading the weights, ${tensors}/${total} tensors${left}`, tensors / total]);
+  }
   if (activities.length === 0) return undefined;
   return {
     text: activities.map(([text]) => text).join('; '),

@@ -21,6 +21,7 @@ const stale = [
   ),
   await kernel('worker/engine/host-kernels.as', 'hostKernelsWasm', '--initialMemory 1 --enable simd'),
   await kernel('worker/engine/nf4.as', 'nf4Wasm', '--initialMemory 1 --enable simd'),
+  await kernel('worker/engine/transpose.as', 'transposeWasm', '--initialMemory 34 --enable simd'),
 ].filter(([file, text]) => readOptional(path.join(root, file)) !== text);
 
 if (!process.argv.includes('--check')) {

@@ -47,7 +47,7 @@ function keepResident(engine: Engine, arrays: ReadonlySet<HostData>): void {
   };
 
   engine.upload = (data, shape, dtype, storage) => {
-    if (!arrays.has(data)) return upload(data, shape, dtype, storage);
+    if (data instanceof Uint16Array || !arrays.has(data)) return upload(data, shape, dtype, storage);
     updatePeak();
     const fits = (handle: Handle) => handle.dtype === dtype && handle.shape.join() === shape.join();
     const buffer = buffers.find((each) => each.users === 0 && each.data === data && fits(each.handle));

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { availableParallelism } from 'node:os';
-import type { StateTensor } from '../../graph/saved-model.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { ReadableFile } from '../file.ts';
 import { type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
@@ -17,13 +17,13 @@ type TaskThread = Thread<{ task: Task; tensor: PackedTensor }, unknown>;
 
 const idleThreads = new Map<TaskThread, NodeJS.Timeout>();
 
-export type RunTask = <T extends Task>(task: T, tensor: StateTensor) => Promise<TaskResults[T['kind']]>;
+export type RunTask = <T extends Task>(task: T, tensor: HostTensor) => Promise<TaskResults[T['kind']]>;
 
 /**
  * Runs one task per tensor on a thread pool, and returns the results in order. Uses the calling thread if the tensors
  * are small in total, and for those that are not in shared memory.
  */
-export async function runTasks<S extends StateTensor, T extends Task>(
+export async function runTasks<S extends HostTensor, T extends Task>(
   tensors: readonly S[],
   taskOf: (tensor: S) => T,
 ): Promise<TaskResults[T['kind']][]> {
@@ -39,7 +39,7 @@ export async function runTasks<S extends StateTensor, T extends Task>(
 
 /** How to run tasks on this many bytes in total, and how many at a time. */
 export function poolFor(bytes: number): { run: RunTask; threads: number } {
-  const run = async (task: Task, tensor: StateTensor): Promise<unknown> => {
+  const run = async (task: Task, tensor: HostTensor): Promise<unknown> => {
     if (bytes <= smallStateBytes || !(tensor.data.buffer instanceof SharedArrayBuffer)) return runTask(task, tensor);
     const thread = acquire();
     const result = await thread.call({ task, tensor: packTensor(tensor) });

@@ -1,13 +1,14 @@
 import { createHash, type Hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
-import { addLowRank, type HalfType, type LowRankUpdate, roundToHalves } from '../../engine/host-kernels.ts';
-import { dequantizeNf4, quantizeNf4, transposeMatrix } from '../../engine/nf4.ts';
-import { allFinite } from '../../engine/tensor.ts';
-import type { StateTensor } from '../../graph/saved-model.ts';
+import { addLowRank, type HalfType, type LowRankUpdate, roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
+import { dequantizeNf4, quantizeNf4 } from '../../engine/nf4.ts';
+import { allFinite, type Floats } from '../../engine/tensor.ts';
+import { transposeMatrix } from '../../engine/transpose.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 import { type Piece, placePiece } from '../pieces.ts';
 import { rangeOf } from '../shards.ts';
-import { blockBytes, byteChunks } from '../state-buffer.ts';
+import { blockBytes, byteChunks, floatsIn } from '../state-buffer.ts';
 
 /** An operation whose time grows with the size of a tensor. Its arrays should be in shared memory, or are copied. */
 export type Task =
@@ -21,9 +22,17 @@ export type Task =
   | { kind: 'roundToHalves'; dtype: HalfType; seed: number | undefined }
   | { kind: 'allFinite' }
   | { kind: 'fill'; fill: Fill }
-  | { kind: 'transpose'; values: Float32Array; rows: number; window?: number }
-  | { kind: 'quantize'; values: Float32Array }
+  | ({ kind: 'convert' } & Conversion)
   | { kind: 'place'; piece: Piece };
+
+/** Writes `values` to a tensor, in its type. */
+export interface Conversion {
+  values: Floats;
+  /** See {@link transposeMatrix}. */
+  transposes?: { rows: number; window?: number } | undefined;
+  /** The start of the tensor then gets the words of NF4. */
+  quantizes?: boolean;
+}
 
 export interface TaskResults {
   /** Of each block, in hexadecimal and concatenated. */
@@ -38,16 +47,16 @@ export interface TaskResults {
   roundToHalves: boolean;
   allFinite: boolean;
   fill: undefined;
-  transpose: undefined;
-  quantize: undefined;
+  convert: undefined;
   place: undefined;
 }
 
 const fileHashes = new Map<string, Hash>();
 const float16Infinities = [0x7c00, 0xfc00];
 
-export function runTask(task: Task, tensor: StateTensor): TaskResults[Task['kind']] {
-  const { data } = tensor;
+/** Only `convert`, `place` and the digests take a tensor in bfloat16. */
+export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind']] {
+  const data = tensor.data as Float32Array;
   switch (task.kind) {
     case 'sha256':
       return byteChunks(data, blockBytes)
@@ -77,13 +86,39 @@ export function runTask(task: Task, tensor: StateTensor): TaskResults[Task['kind
       return allFinite(data);
     case 'fill':
       return void initializeTensor(data, task.fill, rangeOf(tensor).first);
-    case 'transpose':
-      return void transposeMatrix(task.values, task.rows, data, task.window);
-    case 'quantize':
-      data.set(quantizeNf4(task.values));
+    case 'convert':
+      convert(task, tensor.data);
       return undefined;
     case 'place':
       placePiece(task.piece, tensor);
       return undefined;
   }
+}
+
+function convert({ values, transposes, quantizes }: Conversion, target: Floats): void {
+  if (!transposes && !quantizes) return cast(values, target);
+  const typed = inTypeOf(target, values);
+  if (!quantizes) return void transposeMatrix(typed, transposes!.rows, target, transposes!.window);
+  const ordered = transposes ? transposeMatrix(typed, transposes.rows) : typed;
+  target.set(quantizeNf4(ordered as Float32Array));
+}
+
+function cast(values: Floats, target: Floats): void {
+  if (values instanceof Uint16Array && target instanceof Float32Array) widenBfloat16(values, target);
+  else if (values instanceof Float32Array && target instanceof Uint16Array) roundToHalves(values, 'bfloat16', target);
+  else target.set(values);
+}
+
+/** New memory for each call would cost more in page faults than the conversion does. */
+let scratch = new WeakRef(new ArrayBuffer());
+
+/** The result is valid until the next call. */
+function inTypeOf(target: Floats, values: Floats): Floats {
+  if (values.BYTES_PER_ELEMENT === target.BYTES_PER_ELEMENT) return values;
+  const spare = scratch.deref();
+  const buffer = spare && spare.byteLength >= 4 * values.length ? spare : new ArrayBuffer(4 * values.length);
+  scratch = new WeakRef(buffer);
+  const typed = floatsIn(buffer, 0, values.length, target instanceof Uint16Array);
+  cast(values, typed);
+  return typed;
 }

@@ -2,10 +2,11 @@ import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
 import { backend, engine, type Tensor, tensor, tidy } from '@tensorflow/tfjs-core';
 import { layers } from '@tensorflow/tfjs-layers';
 import { type Distribution, type Initialization, initializeTensor } from '../fill.ts';
-import { isStack, quantizeNf4, transposeMatrix } from '../nf4.ts';
+import { isStack, quantizeNf4 } from '../nf4.ts';
 import { override } from '../override.ts';
 import { generator } from '../random.ts';
 import { elementsOf } from '../tensor.ts';
+import { transposeMatrix } from '../transpose.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
 /** Smaller weights keep the values that TensorFlow.js samples. */

@@ -22,7 +22,7 @@ import {
   type Transfers,
 } from '../engine.ts';
 import type { KernelCall } from '../kernel-call.ts';
-import { type DType, elementsOf, type Handle, type HostData, ofType } from '../tensor.ts';
+import { type DType, elementsOf, type Floats, type Handle, type HostData, ofType } from '../tensor.ts';
 import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import type { Executables } from './executables.ts';
 import { evicted, HostRegions } from './host-regions.ts';
@@ -92,7 +92,7 @@ export class XlaEngine implements Engine {
     };
   }
 
-  upload(data: HostData, shape: readonly number[], dtype: DType, type = elementTypes[dtype]): Handle {
+  upload(data: HostData | Floats, shape: readonly number[], dtype: DType, type = elementTypes[dtype]): Handle {
     return this.#retain({ id: this.#upload(data, { shape, type }), shape, type });
   }
 
@@ -205,11 +205,12 @@ export class XlaEngine implements Engine {
     return results;
   }
 
-  #upload(data: HostData, { shape, type }: TensorType): BufferId {
+  #upload(data: HostData | Floats, { shape, type }: TensorType): BufferId {
     if (data.length !== elementsOf(shape)) {
       const expected = `a tensor of shape [${shape.join(', ')}]`;
       throw new EngineError('kernelFailed', `${data.length} elements do not match ${expected}`);
     }
+    if (data instanceof Uint16Array) return this.#client.upload(data, { shape, type });
     const converted = type === 'ui8' ? data : ofType(data, dtypes[type]);
     return this.#client.upload(type === 'bf16' ? toBfloat16(converted as Float32Array) : converted, { shape, type });
   }

@@ -1,4 +1,5 @@
 import type { Transfer } from '@hayate/crds/worker-config.ts';
+import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors } from '../../checkpoint/state-buffer.ts';
@@ -6,7 +7,7 @@ import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
-import type { SavedModel, Shard } from '../../graph/saved-model.ts';
+import type { Shard } from '../../graph/saved-model.ts';
 import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
 import { weightsError } from '../../model-files/read-weights.ts';
 import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
@@ -22,8 +23,8 @@ export interface InitializeRequest {
   /** The names of the weights that come from other ranks. */
   received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
-  /** Set if `state` has only the weights that a checkpoint refers to. They do not depend on an initial adapter. */
-  isBaseOnly?: boolean;
+  /** Leaves out the frozen weights that the files of the base model determine without any adapter. */
+  refersToBase?: boolean;
 }
 
 interface Sharing {
@@ -44,8 +45,8 @@ export interface Initialized {
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: TracedTraining,
-  { state, received, initialWeights, onlyEvaluates, isBaseOnly }: InitializeRequest,
-  onRead?: (tensors: number, total: number) => void,
+  { state, received, initialWeights, onlyEvaluates, refersToBase }: InitializeRequest,
+  onRead?: (fraction: number, tensors: number) => void,
   onDownload?: (progress: Transfer) => void,
 ): Promise<Initialized> {
   if (initialWeights === undefined) {
@@ -53,33 +54,22 @@ export async function initialize(
     return { kind: 'initialized' };
   }
   const { source } = initialWeights;
-  const fit = await matchPretrainedWeights(
-    initialWeights,
-    state,
-    isBaseOnly ? withoutAdapter(model) : model,
-    onDownload,
-  );
-  if (isBaseOnly && fit.missing.length > 0)
-    throw new ProgramError('badWeights', `${source} lacks the frozen weights ${listNames(fit.missing)}`);
+  const fit = await matchPretrainedWeights(initialWeights, state, model, onDownload);
   if (onlyEvaluates && fit.missing.length > 0) {
     const problem = `training.steps is 0, but these weights would be random: ${listNames(fit.missing)}`;
     throw new ProgramError('badWeights', `${problem}; for a classifier, list the classes of the model in classes`);
   }
+  const referenced = namesOf(splitFrozen(state.frozen ?? [], (refersToBase && fit.ofBaseModel) || []).referenced);
+  const sources = [...fit.sources.values()].filter(({ name }) => !referenced.includes(name));
   try {
-    const onProgress = (done: number) => onRead?.(Math.round(done * fit.sources.size), fit.sources.size);
-    await readShare([...fit.sources.values()], state, initialWeights, onProgress);
+    await readShare(sources, state, initialWeights, (fraction) => onRead?.(fraction, sources.length));
   } catch (cause) {
     throw cause instanceof AllReduceError ? cause : weightsError(source, cause);
   }
   await initializeState(initializers, state, fit.matched);
   const messages = [...matchMessages(fit, source), ...describeLora(model)];
-  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, ofBaseModel: fit.ofBaseModel ?? [] };
+  const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, referenced };
   return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
-}
-
-function withoutAdapter(model: SavedModel): SavedModel {
-  const pretrained = model.pretrained!;
-  return { ...model, pretrained: { ...pretrained, source: { ...pretrained.source!, adapter: undefined } } };
 }
 
 /** Rank 0 also reads the replicated tensors, which it broadcasts later. */

@@ -3,19 +3,21 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 import { answeringQuestions, type Rank0Questions } from '../../hub/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import { textOf } from '../../program/program-error.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { WorkerError } from '../termination.ts';
+import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
 import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
-type Response = Extract<FromCompute, { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'finished' }>;
+type Response = Extract<FromCompute, { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }>;
 
 /** Events that the compute thread emits during compilation and training. */
 export type Report = Exclude<FromCompute, Response | { kind: 'failed' | 'storeRequest' }>;
@@ -70,9 +72,19 @@ export class ComputeLink {
     return this.#request({ kind: 'initialize', ...request }, 'initialized');
   }
 
-  /** Overwrites the tensors with rank 0's, through the GPUs. All ranks must call it concurrently, at most once. */
-  async broadcast(tensors: TrainingState['tensors']): Promise<void> {
-    await this.#request({ kind: 'broadcast', state: { step: 0, tensors } }, 'broadcastDone');
+  /** Overwrites the tensors with rank 0's, through the GPUs. All ranks must call it concurrently. */
+  async broadcast(tensors: readonly HostTensor[]): Promise<void> {
+    await this.#request({ kind: 'broadcast', state: { tensors } }, 'broadcastDone');
+  }
+
+  /** Reads frozen weights from the files of the base model. */
+  async readBase(request: ReadBaseRequest): Promise<void> {
+    await this.#request({ kind: 'readBase', ...request }, 'baseDone');
+  }
+
+  /** Copies such weights to the device. The state that {@link train} gets must lack them. */
+  async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
+    await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
   }
 
   /** Enables in-memory snapshots. Call before {@link train}. */

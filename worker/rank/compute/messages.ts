@@ -1,4 +1,4 @@
-import type { Transfer, WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Transfer, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
@@ -7,17 +7,19 @@ import type { PoolSizes } from '../../compile/plan-target.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { AllReduceWatchdog, CompileProgress, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 import type { Call } from '../../io/thread-calls.ts';
 import type { PretrainedSource } from '../../program/pretrained.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
+import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
 
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
-/** Main thread → compute thread. Order: build, connect (GPUs), initialize, broadcast (GPUs), start, and stop. */
+/** Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start, and stop. */
 export type ToCompute =
   | {
       kind: 'build';
@@ -30,7 +32,10 @@ export type ToCompute =
   /** Not sent if the state comes from a checkpoint. The response is `initialized`. */
   | ({ kind: 'initialize' } & InitializeRequest)
   /** Overwrite the tensors of `state` with rank 0's, concurrently on all GPU ranks. The response is `broadcastDone`. */
-  | { kind: 'broadcast'; state: TrainingState }
+  | { kind: 'broadcast'; state: StateLayout<HostTensor> }
+  /** The response to both is `baseDone`. */
+  | ({ kind: 'readBase' } & ReadBaseRequest)
+  | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
   /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `snapshot` and `best`. */
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
@@ -66,8 +71,7 @@ export interface StartupProgress {
   tokenizedRows?: number;
   estimatedPlans?: number;
   download?: Transfer;
-  /** The number of initial weights that have been read. */
-  loading?: { tensors: number; total: number };
+  loading?: WorkerReport['loading'];
 }
 
 /** Sent before planning, if the model starts from the weights of a Hugging Face model. */
@@ -76,7 +80,7 @@ export interface PretrainedWeights {
   source: PretrainedSource;
   /** The weights of the model that its files may have. */
   names: ReadonlySet<string>;
-  /** Whether a new job's checkpoints should refer to these files for its frozen weights. */
+  /** Whether a new job should leave its frozen weights to these files. */
   isReferenced?: boolean;
 }
 
@@ -94,6 +98,7 @@ export type FromCompute =
   | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }
+  | { kind: 'baseDone' }
   | Initialized
   | TrainingEvent
   | Finished

@@ -1,4 +1,3 @@
-import type { TrainingState } from '../../checkpoint/state.ts';
 import {
   mapTensors,
   type PackedTensor,
@@ -6,9 +5,10 @@ import {
   type StateLayout,
   unpackTensor,
 } from '../../checkpoint/state-buffer.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 
 /** Prepares a message between the main thread and the compute thread for postMessage. See {@link PackedTensor}. */
-export function packMessage(message: { kind: string; state?: TrainingState }): object {
+export function packMessage(message: { kind: string; state?: StateLayout<HostTensor> }): object {
   const { state, ...rest } = message;
   return state === undefined ? message : { ...rest, packedState: { ...state, ...mapTensors(state, packTensor) } };
 }

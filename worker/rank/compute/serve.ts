@@ -4,6 +4,7 @@ import { splitBatch } from '@hayate/crds/world-size.ts';
 import {
   byteChunks,
   hasShardedWeights,
+  type StateLayout,
   shardCount,
   smallStateBytes,
   totalBytes,
@@ -31,13 +32,13 @@ import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableSto
 import { openEngine } from '../../engine/open.ts';
 import { failureOf, withDoctorHint } from '../../errors/classify.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
-import type { StateTensor } from '../../graph/saved-model.ts';
+import type { HostTensor, StateTensor } from '../../graph/saved-model.ts';
 import { isWorthReferring } from '../../hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../hugging-face/load-weights.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
-import { initialWeightsSource } from '../../model-files/initial-weights.ts';
+import { initialWeightsSource, loadingProgress } from '../../model-files/initial-weights.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
@@ -49,6 +50,7 @@ import { SnapshotLock } from '../../step/snapshot-lock.ts';
 import { StorageError } from '../../storage/storage-error.ts';
 import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import { forEvaluation } from '../../validation/evaluation-only.ts';
+import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
 import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from './messages.ts';
@@ -91,6 +93,7 @@ class Compute {
   readonly #snapshotLock = new SnapshotLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   #traced: TracedTraining | undefined;
+  #base: BaseWeights | undefined;
   #onlyEvaluates = false;
   /** Path of the program's module. */
   #module: string | undefined;
@@ -132,6 +135,12 @@ class Compute {
         return this.#initialize(message);
       case 'broadcast':
         return this.#broadcast(message.state);
+      case 'readBase':
+        await this.#base!.read(message);
+        return this.#post({ kind: 'baseDone' });
+      case 'uploadBase':
+        this.#base!.upload(message.state.tensors);
+        return this.#post({ kind: 'baseDone' });
       case 'release':
         return this.#snapshotLock.release();
       case 'keepSnapshots':
@@ -197,6 +206,7 @@ class Compute {
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
+    this.#base = new BaseWeights(compiled);
     const { allReduce } = compiled.request.engine;
     const built = await describeTraining(compiled);
     const fingerprint = data && (await fingerprinting);
@@ -230,13 +240,15 @@ class Compute {
     if (pretrained?.source === undefined) return;
     checkDeclaredSize(pretrained, initializers);
     const names = new Set(pretrained.weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
-    const isReferenced = !this.#onlyEvaluates && isWorthReferring(pretrained, initializers);
+    const isReferenced = isWorthReferring(pretrained, initializers);
     this.#post({ kind: 'pretrained', source: pretrained.source, names, isReferenced });
   }
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const report = this.#throttledProgress();
-    const onRead = (tensors: number, total: number) => report({ loading: { tensors, total } });
+    const startedMs = performance.now();
+    const onRead = (fraction: number, tensors: number) =>
+      report({ loading: loadingProgress(fraction, tensors, performance.now() - startedMs) });
     const onDownload = (download: Transfer) => report({ download });
     this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead, onDownload));
   }
@@ -263,7 +275,7 @@ class Compute {
     this.#post({ kind: 'connected', constants });
   }
 
-  #broadcast({ tensors }: Start['state']): void {
+  #broadcast({ tensors }: StateLayout<HostTensor>): void {
     const { engine } = this.#requireBuilt().training.request;
     deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
     this.#post({ kind: 'broadcastDone' });
@@ -276,15 +288,18 @@ class Compute {
     this.#stepsDone = state.step;
     this.#snapshotLock.acquire();
     const isLarge = totalBytes(state.tensors) > smallStateBytes;
-    const isSharded = shardCount(state) !== undefined;
+    const isSharded = shardCount(stateLayout(training)) !== undefined;
     if (isLarge && (config.rank === 0 || isSharded)) this.#pin(state);
+    const base = this.#base!;
+    base.close();
     const finished = await runTraining({
       training,
       // Without the lock, a saver may drop a queued state that the savers of other ranks write.
       snapshotLock: isLarge || isSharded ? this.#snapshotLock : undefined,
       agreeOnSnapshot: isSharded ? (isReady) => this.#proposeSnapshot(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
-      state,
+      state: { ...state, frozen: [...(state.frozen ?? []), ...base.unused] },
+      uploaded: base.uploaded,
       rank: config.rank,
       worldSize: config.worldSize,
       maxWorldSize: config.maxWorldSize,

@@ -28,7 +28,7 @@ interface Parts {
 }
 
 /**
- * Loads the pretrained weights of a new job while rank 0 compiles. The other ranks learn of its plan only afterwards,
+ * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. The other ranks learn of its plan only afterwards,
  * so it tells them the layout of the state beforehand.
  */
 export class EarlyLoad {
@@ -82,7 +82,7 @@ export class EarlyLoad {
     const reads = context.config.rank === 0 || (context.settings.device === 'cpu' && files.areLocal);
     if (!reads) return undefined;
     const buffer = allocateState(layout);
-    return { layout, buffer, match: await readInitialWeights(context, compute, buffer, source) };
+    return { layout, buffer, match: await readInitialWeights(context, compute, buffer, source, files) };
   }
 
   /** This rank's layout, once rank 0 has the files. Undefined if the job has a checkpoint or a survivor. */

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
-import type { Network, StartupPhase, Transfer } from '@hayate/crds/worker-config.ts';
+import { type Network, onlyEvaluates, type StartupPhase, type Transfer } from '@hayate/crds/worker-config.ts';
 import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
@@ -27,7 +27,7 @@ import { totalSteps } from '../../data/epochs.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../model-files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
-import type { GradientAllReduce } from '../compute/messages.ts';
+import type { GradientAllReduce, StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { listenAddress } from '../environment.ts';
 import { diagnose } from '../fabric/diagnosis.ts';
@@ -35,7 +35,7 @@ import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
-import { checkBaseFiles, referToBaseModel } from '../state/base-model.ts';
+import { checkBaseFiles, loadBaseModel } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
 import { resume, trainingDigest, withDataStreams, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
@@ -76,7 +76,7 @@ export async function rendezvous(
     backend,
     compute,
     openStorage,
-    onDownload,
+    onProgress,
     onPhase,
     pretrained,
     earlyLoad,
@@ -92,7 +92,7 @@ export async function rendezvous(
       reading: TransferCounter,
     ) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
     /** Restarts the startup timeout. */
-    onDownload: (progress: Transfer) => void;
+    onProgress: (progress: StartupProgress) => void;
     onPhase: (phase: StartupPhase) => void;
     pretrained: PretrainedFiles;
     earlyLoad: EarlyLoad;
@@ -102,6 +102,7 @@ export async function rendezvous(
 ): Promise<RendezvousResult> {
   const { config } = context;
   const { member } = group;
+  const onDownload = (download: Transfer) => onProgress({ download });
   const count = shardCount(layout);
   onPhase('downloading');
   if (pretrained.isDownloading) await pretrained.fetch();
@@ -132,7 +133,12 @@ export async function rendezvous(
   onPhase('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  const initialize = () => initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained);
+  // Such a rank gets all weights from rank 0.
+  const lacksSource = built.hasInitialWeights && config.rank > 0 && !hasShardedWeights(layout);
+  const initialize = async (refersToBase?: boolean) =>
+    lacksSource
+      ? undefined
+      : await initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained, refersToBase);
   const withProgram = { ...identified, program: [...context.program] };
   const { restored, isRestored, savesNow } = await restoreWithPeers(
     context,
@@ -146,11 +152,17 @@ export async function rendezvous(
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(context, built);
   const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
-  const referenced = await referToBaseModel(context, { compute, pretrained, shards }, restored, initialWeights);
-  const newest = await withNewestSnapshot(context, retained, ranks, restored, withProgram);
   if (config.rank === 0 && initialWeights !== undefined && !isRestored) await pretrained.checkAdapterBase();
-  const baseFiles =
-    config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
+  const { referenced, held } = await loadBaseModel(
+    context,
+    { built, compute, pretrained, group, retained, shards, broadcast: backend.broadcast, onProgress: (loading) => onProgress({ loading }) },
+    restored,
+    initialWeights,
+  );
+  const newest = await withNewestSnapshot(context, retained, ranks, held, withProgram);
+  // A job that only evaluates a base model neither reads nor writes its digests.
+  const needsDigests = referenced.length > 0 && held.outcome === undefined && (isRestored || !onlyEvaluates(config));
+  const baseFiles = config.rank === 0 && needsDigests ? await checkBaseFiles(context, pretrained, newest) : undefined;
   const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const ordered = built.isDataSharded ? withDataStreams(newest) : newest;

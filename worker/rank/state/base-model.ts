@@ -1,62 +1,155 @@
-import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+import { splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
-import { hasShardedWeights } from '../../checkpoint/state-buffer.ts';
+import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
+import { heldElements, wholeTensor } from '../../checkpoint/shards.ts';
+import { floatsIn, specOf } from '../../checkpoint/state-buffer.ts';
+import { drainConcurrently, runTasks } from '../../checkpoint/tasks/pool.ts';
+import { type BaseWeight, planRounds, stagedBytes, stagingBytes } from '../../compile/base-weights.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import type { Termination } from '../../errors/termination.ts';
-import type { MatchSummary } from '../../model-files/initial-weights.ts';
+import type { HostTensor, TensorSpec } from '../../graph/saved-model.ts';
+import { loadingProgress, type MatchSummary } from '../../model-files/initial-weights.ts';
+import { isS3 } from '../../storage/location.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
-import { initializeWeights, type PretrainedFiles } from './initial-weights.ts';
+import type { Group } from '../group/group.ts';
+import type { Retained } from '../group/retained.ts';
+import { isLocal, type PretrainedFiles } from './initial-weights.ts';
 import { type Restored, refusal, resumeAdvice } from './restore.ts';
-import type { ShardGroup } from './shard-group.ts';
+import { exchangePieces, type PieceExchange } from './shard-group.ts';
 
 /*
  * The frozen weights that a checkpoint refers to are read only after that checkpoint has been chosen. So no fault of
- * the base model can make a job pass over a checkpoint.
+ * the base model can make a job pass over a checkpoint. They never enter the state buffer: all ranks fill a staging
+ * buffer, upload it, and repeat.
  */
 
 interface Parts {
-  compute: Pick<ComputeLink, 'initialize'>;
+  built: Pick<BuildSummary, 'planHash' | 'bfloat16Weights'>;
+  compute: Pick<ComputeLink, 'readBase' | 'uploadBase'>;
   pretrained: PretrainedFiles;
-  shards: ShardGroup | undefined;
+  group: Group;
+  retained: Retained;
+  shards: PieceExchange | undefined;
+  /** That of NCCL. */
+  broadcast: ComputeLink['broadcast'] | undefined;
+  onProgress: (loading: WorkerReport['loading']) => void;
 }
 
 const undo = 'a model that has the former files, in any place';
 
 /**
- * Decides which frozen weights the job's checkpoints refer to, and reads them as a first start does if the state comes
- * from such a checkpoint. A job whose checkpoint has stored them keeps to that copy. All ranks must call it
- * concurrently.
+ * Decides which frozen weights the job's checkpoints refer to, and loads them from the base model to the device. A job
+ * whose checkpoint has stored them keeps to that copy. All ranks must call it concurrently.
  * @param match of the initial weights, if training starts from them
- * @returns their names. Empty on a rank that writes no checkpoints.
- * @throws WorkerError or StorageError
+ * @returns those weights, and `restored` without them
+ * @throws WorkerError, StorageError or AllReduceError
  */
-export async function referToBaseModel(
+export async function loadBaseModel(
   context: Context,
-  { compute, pretrained, shards }: Parts,
+  parts: Parts,
   restored: Restored,
   match: MatchSummary | undefined,
-): Promise<string[]> {
-  const { rank } = context.config;
-  const isNew = rank === 0 && restored.referenced === undefined && pretrained.isReferenced;
-  let plan = { names: (isNew ? match?.ofBaseModel : undefined) ?? [], isRestored: false };
-  if (rank === 0 && restored.referenced?.length) {
-    await checkBaseFiles(context, pretrained, restored);
-    plan = { names: restored.referenced, isRestored: true };
-  }
-  if (shards !== undefined)
-    plan = JSON.parse((await shards.allGather('base', rank === 0 ? JSON.stringify(plan) : ''))[0]!);
+): Promise<{ referenced: TensorSpec[]; held: Restored }> {
+  const { built, pretrained, group } = parts;
+  const isRank0 = context.config.rank === 0;
+  const names = isRank0 ? (restored.referenced ?? match?.referenced ?? []) : [];
+  const own = { names, isNeeded: names.length > 0 && restored.outcome === undefined, planHash: built.planHash };
+  if (own.isNeeded && restored.referenced !== undefined) await checkBaseFiles(context, pretrained, restored);
+  const plans = (await group.member.allGather('base', JSON.stringify(own))).map((text) => JSON.parse(text) as typeof own);
 
-  const { referenced: frozen } = splitFrozen(restored.state.frozen ?? [], plan.names);
-  const state = { step: 0, tensors: [], frozen };
-  // The other ranks get replicated weights from the broadcast.
-  if (plan.isRestored && (rank === 0 || hasShardedWeights(state))) {
-    const baseOnly: Parts['compute'] = {
-      initialize: (request) => compute.initialize({ ...request, isBaseOnly: true }),
-    };
-    await initializeWeights(context, baseOnly, state, pretrained.source?.name, shards, pretrained);
-  }
-  return namesOf(frozen);
+  const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
+  const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
+  // Ranks with another model would have other rounds. The rendezvous then says how they differ.
+  const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
+  if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
+  const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
+  return { referenced: weights, held };
 }
+
+const progressIntervalMs = 1000;
+
+async function loadRounds(context: Context, parts: Parts, weights: readonly BaseWeight[]): Promise<void> {
+  const { compute, pretrained, shards, broadcast, onProgress } = parts;
+  const { rank, worldSize } = context.config;
+  const allGather = (value = '') => parts.group.member.allGather('base', value);
+  const { source } = pretrained;
+  const hasFiles = source !== undefined && isLocal(source);
+  const access = await allGather(JSON.stringify({ hasFiles, canRead: hasFiles || isS3(source?.name ?? '') }));
+  const ranks = access.map((text) => JSON.parse(text) as { hasFiles: boolean; canRead: boolean });
+  const readers = ranks.flatMap(({ canRead }, each) => (each === 0 || canRead ? each : []));
+  const reader = { index: readers.indexOf(rank), count: readers.length };
+  // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
+  const allRead = worldSize > 1 && broadcast === undefined && ranks.every((each) => each.hasFiles);
+  const names = weights.map(({ name }) => name);
+  using open = new DisposableStack();
+  let exchange = shards;
+
+  const readShards = async (tensors: HostTensor[]) => {
+    await receiveInto(shards!, tensors);
+    const sharing = { receivers: shards!.receivers, reader };
+    if (reader.index >= 0) await compute.readBase({ state: { tensors }, names, sharing });
+    await allGather();
+  };
+  const readReplicated = async (tensors: HostTensor[]) => {
+    if (rank === 0 || allRead) await compute.readBase({ state: { tensors }, names });
+    if (worldSize === 1) return;
+    // Only the files of rank 0 are verified.
+    const checksums = await allGather(allRead ? String(await runTasks(tensors, () => ({ kind: 'crc32' }))) : '');
+    if (allRead && new Set(checksums).size === 1) return;
+    if (broadcast !== undefined) return await broadcast(tensors);
+    exchange ??= await exchangePieces(context, parts, { tensors: [] }, open);
+    await broadcastPieces(exchange, tensors);
+  };
+
+  const rounds = planRounds(weights);
+  const staging = new SharedArrayBuffer(stagingBytes(rounds));
+  const bytesOf = (some: readonly BaseWeight[]) => some.reduce((sum, weight) => sum + stagedBytes(weight), 0);
+  const startedMs = performance.now();
+  let reportedMs = startedMs;
+  let doneBytes = 0;
+  for (const round of rounds) {
+    const tensors = stagedIn(staging, round);
+    await (round[0]!.shard === undefined ? readReplicated(tensors) : readShards(tensors));
+    await compute.uploadBase(tensors);
+    doneBytes += bytesOf(round);
+    if (performance.now() - reportedMs < progressIntervalMs) continue;
+    reportedMs = performance.now();
+    onProgress(loadingProgress(doneBytes / bytesOf(weights), weights.length, reportedMs - startedMs));
+  }
+  for (const name of names) shards?.targets.delete(name);
+}
+
+function stagedIn(staging: SharedArrayBuffer, round: readonly BaseWeight[]): HostTensor[] {
+  let offset = 0;
+  return round.map((weight) => {
+    const data = floatsIn(staging, offset, heldElements(weight), weight.isBfloat16);
+    offset += stagedBytes(weight);
+    return { ...specOf(weight), data };
+  });
+}
+
+/** It is a barrier, so that no piece arrives while a rank still uploads the previous round. */
+async function receiveInto({ targets, allGather }: PieceExchange, tensors: readonly HostTensor[]): Promise<void> {
+  for (const tensor of tensors) targets.set(tensor.name, tensor);
+  await allGather('base', '');
+}
+
+/** Overwrites the tensors with those of rank 0. Every rank holds the only shard of each, so it gets all values. */
+async function broadcastPieces(exchange: PieceExchange, tensors: readonly HostTensor[]): Promise<void> {
+  const { peers, allGather } = exchange;
+  const targets = tensors.map((tensor) => ({ ...tensor, shard: wholeTensor }));
+  await receiveInto(exchange, targets);
+  const send = (target: HostTensor) => distribute(pieceOf(target.name, target.data, { first: 0 }), target, peers, () => {});
+  if (peers.rank === 0) await drainConcurrently(targets, concurrentSends, async (queue) => {
+    for (const target of queue) await send(target);
+  });
+  await allGather('base', '');
+}
+
+/** Each waits for the last hop of one message before it sends the next. */
+const concurrentSends = 8;
 
 /**
  * On rank 0: returns the digests of the base model's files.

@@ -71,7 +71,9 @@ export class PretrainedFiles {
   /** Downloads them unless the job has a checkpoint, which may not need them. Throws WorkerError or StorageError. */
   async prefetch(weights: PretrainedWeights): Promise<void> {
     this.#weights = weights;
-    if (this.#context.config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced) await this.digests();
+    const { config } = this.#context;
+    if (config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced && !onlyEvaluates(config))
+      await this.digests();
   }
 
   /** On rank 0: throws WorkerError if the model is an adapter that was trained on other weights than its base has. */
@@ -94,6 +96,7 @@ export class PretrainedFiles {
   /** Whether a new job refers to the base model's files. It must not if its own export would replace them. */
   get isReferenced(): boolean {
     if (this.#weights?.isReferenced !== true) return false;
+    if (onlyEvaluates(this.#context.config)) return true;
     const exported = modelDirectory(checkpointDirectory(this.#context), this.#context.config.job);
     return !`${this.#weights.source.name}/`.startsWith(`${exported}/`);
   }
@@ -167,7 +170,7 @@ function throwAsWorkerError(cause: unknown): never {
 }
 
 /** Whether the weights are in a folder of this pod, or complete in its cache of the Hub. */
-function isLocal({ name, commit }: ModelLocation): boolean {
+export function isLocal({ name, commit }: ModelLocation): boolean {
   if (commit === undefined) return existsSync(name);
   const cache = new HubCache(name, process.env);
   const [whole, index] = weightsFiles.model.map((file) => cache.find(commit, file));
@@ -187,6 +190,7 @@ interface CachedFile {
 /**
  * Fills `state` with random weights, or with the program's `initialWeights`, which rank 0 reads. If weights are
  * sharded, all ranks must call it concurrently, and those that can reach the source share the reading.
+ * @param refersToBase see InitializeRequest. That of rank 0 counts.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
 export async function initializeWeights(
@@ -196,6 +200,7 @@ export async function initializeWeights(
   source: string | undefined,
   shards?: ReadingGroup,
   pretrained?: PretrainedFiles,
+  refersToBase = pretrained?.isReferenced === true,
 ): Promise<MatchSummary | undefined> {
   if (source === undefined) return void (await compute.initialize({ state }));
   const places = placesOf(context);
@@ -203,13 +208,14 @@ export async function initializeWeights(
   const group = hasShardedWeights(state) ? shards : undefined;
   const allGather = async <T>(own: T) =>
     (await group?.allGather('initialized', JSON.stringify(own)))?.map((text) => JSON.parse(text) as T) ?? [own];
-  const [files = []] = await allGather((rank === 0 && (await pretrained?.fetch())) || []);
+  const [ofRank0] = await allGather({ files: (rank === 0 && (await pretrained?.fetch())) || [], refersToBase });
   const reads =
-    rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(files, state) ?? true));
+    rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(ofRank0!.files, state) ?? true));
   const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
   const reader = { index: readers.indexOf(rank), count: readers.length };
   const initialWeights = { source, context: places, receivers: group?.receivers, reader };
-  const { match, checkpointStep } = (reads && (await compute.initialize({ state, initialWeights }))) || {};
+  const request = { state, initialWeights, refersToBase: ofRank0!.refersToBase };
+  const { match, checkpointStep } = (reads && (await compute.initialize(request))) || {};
   // Until then, the other ranks still write to `state`.
   const results = await allGather({ checkpointStep, names: rank === 0 ? match?.names : undefined });
   const steps = new Set(results.flatMap((each) => each.checkpointStep ?? []));
@@ -231,8 +237,10 @@ export async function readInitialWeights(
   compute: Pick<ComputeLink, 'initialize'>,
   state: TrainingState,
   source: string,
+  { isReferenced: refersToBase }: PretrainedFiles,
 ): Promise<MatchSummary | undefined> {
-  const { match } = await compute.initialize({ state, initialWeights: { source, context: placesOf(context) } });
+  const initialWeights = { source, context: placesOf(context) };
+  const { match } = await compute.initialize({ state, initialWeights, refersToBase });
   return logMatch(context, match);
 }
 

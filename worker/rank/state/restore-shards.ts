@@ -21,7 +21,8 @@ interface SearchResult {
 }
 
 /** `initialize` fills the shards with the state of step 0. */
-type PeerTask = ShardTask | { kind: 'initialize' };
+type PeerTask = ShardTask | { kind: 'initialize'; refersToBase: boolean };
+type Initialize = (refersToBase: boolean) => Promise<unknown>;
 
 /**
  * Restores this rank's part of the state. Of a sharded state, the ranks other than 0 read only their shards, and get
@@ -29,7 +30,7 @@ type PeerTask = ShardTask | { kind: 'initialize' };
  */
 export async function restoreWithPeers(
   context: Context,
-  { initialize, ...requirements }: Parameters<typeof restore>[1] & { initialize: () => Promise<unknown> },
+  { initialize, ...requirements }: Parameters<typeof restore>[1] & { initialize: Initialize },
   identity: JobIdentity,
   shards: ShardGroup | undefined,
 ): Promise<{ restored: Restored & { isPartial?: true }; isRestored: boolean; savesNow: boolean }> {
@@ -46,7 +47,7 @@ export async function restoreWithPeers(
       ...requirements,
       // Of a replicated state, only rank 0 reads the program's initialWeights.
       ...(context.config.rank === 0 && {
-        initialize: () => Promise.all([initialize(), shards && runOnPeers(shards, { kind: 'initialize' })]),
+        initialize: (refersToBase: boolean) => Promise.all([initialize(refersToBase), shards && runOnPeers(shards, { kind: 'initialize', refersToBase })]),
       }),
       peers: shards?.peers,
       onPeers: shards && ((task) => runOnPeers(shards, task)),
@@ -71,14 +72,14 @@ async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<re
 async function followSearch(
   { allGather, files, peers }: ShardGroup,
   buffer: TrainingState,
-  initialize: () => Promise<unknown>,
+  initialize: Initialize,
 ): Promise<SearchResult> {
   for (;;) {
     const [text = ''] = await allGather('restore', '');
     const task = JSON.parse(text) as PeerTask | SearchResult;
     if (task.kind === 'result') return task;
     const result =
-      task.kind === 'initialize' ? void (await initialize()) : await runShardTask(task, buffer, files, peers);
+      task.kind === 'initialize' ? void (await initialize(task.refersToBase)) : await runShardTask(task, buffer, files, peers);
     // The results of a thousand ranks must fit one control message.
     await allGather('restore', result?.slice(0, 500) ?? '');
   }

@@ -71,7 +71,8 @@ export async function restore(context: Context, requirements: Requirements, iden
   const outcome = isOwn ? await outcomeOf(context, found, requirements) : undefined;
   const isFrozenStored = isOwn && found.frozenProblem === undefined;
   const storedFrozen = isFrozenStored ? newest?.frozen.map(({ sha256 }) => sha256) : undefined;
-  if (state !== undefined && outcome !== undefined) return { state, unusable, storedFrozen, outcome };
+  const referenced = newest && namesOf(newest.referenced);
+  if (state !== undefined && outcome !== undefined) return { state, unusable, storedFrozen, referenced, outcome };
 
   const passedOver = [...own.skipped, ...found.skipped].sort((a, b) => b.step - a.step);
   const job = isOwn ? config.job.name : resumeFrom;
@@ -99,7 +100,7 @@ export async function restore(context: Context, requirements: Requirements, iden
     skipped: passedOver[0],
     otherJob,
     storedFrozen,
-    referenced: namesOf(newest.referenced),
+    referenced,
     history,
     resumedFrom,
     identity: newest.identity,

@@ -2,7 +2,7 @@ import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
 import { modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
-import { splitFrozen, writeFrozen } from '../../checkpoint/frozen.ts';
+import { writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import {
@@ -22,7 +22,7 @@ import { type WriteOptions, writeCheckpoint } from '../../checkpoint/write.ts';
 import { NonFiniteError } from '../../errors/non-finite.ts';
 import { holdsBaseModel } from '../../export/hugging-face.ts';
 import { defaultFormats, trainedModel, writeModel } from '../../export/write-model.ts';
-import type { SavedModel, StateTensor } from '../../graph/saved-model.ts';
+import type { SavedModel, StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { baseOpener } from '../../hugging-face/base-model.ts';
 import { readModel } from '../../model-files/read-model.ts';
 import { joinLocation } from '../../storage/location.ts';
@@ -58,9 +58,9 @@ interface Writing extends WriteOptions {
 
 interface FrozenWeights {
   tensors: readonly StateTensor[];
-  /** The names of those that stay in the files of the base model. */
-  referenced?: readonly string[];
-  /** The digests of the others, once this attempt has read them from the job's directory, or written them to it. */
+  /** The others, which stay in the files of the base model. */
+  referenced?: readonly TensorSpec[];
+  /** The digests of `tensors`, once this attempt has read them from the job's directory, or written them to it. */
   stored?: readonly string[] | undefined;
 }
 
@@ -193,16 +193,17 @@ export class Saver {
 
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
-   * Returns that directory. Sharded weights are streamed from the last checkpoint. Throws StorageError.
+   * Returns that directory. What is not in memory is streamed from the last checkpoint. Throws StorageError.
    * @param onProgress called with the bytes of both models that have been written, unless they are small
    */
   async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<string> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
-    const { tensors: frozen } = this.#frozen;
+    const { tensors: frozen, referenced = [] } = this.#frozen;
     // The best model may be that of an earlier job, which had the base model in another place.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
-    const model = hasShardedWeights({ ...state, frozen })
+    const isInFiles = referenced.length > 0 || hasShardedWeights({ ...state, frozen });
+    const model = isInFiles
       ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
       : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
@@ -242,9 +243,8 @@ export class Saver {
     }
   }
 
-  get #unwrittenFrozen(): StateTensor[] {
-    const { tensors, referenced = [], stored } = this.#frozen;
-    return stored ? [] : splitFrozen(tensors, referenced).stored;
+  get #unwrittenFrozen(): readonly StateTensor[] {
+    return this.#frozen.stored ? [] : this.#frozen.tensors;
   }
 
   #modelPath(job: JobName): string {
@@ -336,7 +336,7 @@ export class Saver {
     // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
-    const { stored: frozen, referenced } = splitFrozen(this.#frozen.tensors, this.#frozen.referenced ?? []);
+    const { tensors: frozen, referenced } = this.#frozen;
     const frozenDigests = (this.#frozen.stored ??= await writeFrozen(frozen, this.#options, storage, writers));
     if (this.#hasInheritedBest) {
       await relinkBest(new Map(frozenDigests.map((digest, at) => [frozen[at]!.name, digest])), this.#options);

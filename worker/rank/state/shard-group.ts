@@ -11,6 +11,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, type StateLayout, totalBytes } from '../../checkpoint/state-buffer.ts';
 import { formatAddress } from '../../communication/transport/connector.ts';
 import { rankNames } from '../../format.ts';
+import type { HostTensor } from '../../graph/saved-model.ts';
 import { openControlPort } from '../../membership/control-port.ts';
 import { isS3, joinLocation } from '../../storage/location.ts';
 import type { FileAccess } from '../../storage/storage.ts';
@@ -34,7 +35,11 @@ export interface ShardGroup extends ShardWriters {
   receivers: PieceReceivers;
   /** For the main thread. */
   peers: Peers;
+  /** Where the pieces that arrive are placed, by name. At first, the tensors of the state buffer. */
+  targets: Map<string, HostTensor>;
 }
+
+export type PieceExchange = Pick<ShardGroup, 'allGather' | 'receivers' | 'peers' | 'targets'>;
 
 interface Attempt {
   group: Group;
@@ -74,9 +79,9 @@ export async function openShardGroup(
 export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
   { group, retained }: Pick<Attempt, 'group' | 'retained'>,
-  buffer: TrainingState,
+  buffer: StateLayout<HostTensor>,
   open: DisposableStack,
-): Promise<Pick<ShardGroup, 'allGather' | 'receivers' | 'peers'>> {
+): Promise<PieceExchange> {
   const { credentials } = group;
   // Only the first process of a worker has a control port.
   const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
@@ -93,7 +98,7 @@ export async function exchangePieces(
       return distribute(piece, targets.get(piece.name)!, peers);
     }),
   );
-  return { allGather: (channel, value) => group.member.allGather(channel, value), receivers, peers };
+  return { allGather: (channel, value) => group.member.allGather(channel, value), receivers, peers, targets };
 }
 
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for a model that needs `Full`. */

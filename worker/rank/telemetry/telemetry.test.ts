@@ -61,6 +61,7 @@ const built: BuildSummary = {
   sharding: 'None',
   hasInitialWeights: false,
   hostBytes: 0,
+  bfloat16Weights: new Set(),
   planHash: '',
   predictedPeakBytes: 10,
   gradientAccumulationSteps: 1,

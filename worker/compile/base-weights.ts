@@ -1,0 +1,67 @@
+import { replicated, sharded } from '../checkpoint/shards.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import { shardElements } from '../communication/schedule/sharding.ts';
+import { elementsOf } from '../engine/tensor.ts';
+import type { SavedModel, TensorSpec } from '../graph/saved-model.ts';
+import { isWorthReferring } from '../hugging-face/base-model.ts';
+import { initialWeightsSource } from '../model-files/initial-weights.ts';
+import type { TrainingProgram } from '../program/define.ts';
+
+/*
+ * The frozen weights that checkpoints leave to the base model are not in the state buffer. They go from its files to
+ * the device in rounds, through one staging buffer.
+ */
+
+/** A frozen weight, or this rank's shard of it, with the type that it has on the device. */
+export interface BaseWeight extends TensorSpec {
+  isBfloat16: boolean;
+}
+
+/** The names of the weights that a new job will leave to its base model, as far as its config tells. */
+export function expectedBaseWeights(
+  { program, parameters }: { program: TrainingProgram; parameters: unknown },
+  { pretrained }: SavedModel,
+  layout: StateLayout,
+): Set<string> {
+  if (initialWeightsSource(program, parameters, {}) !== undefined) return new Set();
+  if (pretrained?.source === undefined || !isWorthReferring(pretrained, layout)) return new Set();
+  const hasAdapter = pretrained.source.adapter !== undefined;
+  const unchanged = pretrained.weights.filter(
+    ({ role, isMerged }) => !isMerged && (role === 'backbone' || (role === 'saved' && !hasAdapter)),
+  );
+  return new Set(unchanged.map(({ name }) => name)).intersection(new Set(layout.frozen?.map(({ name }) => name)));
+}
+
+/** Enough to keep eight threads busy, and to make the barriers between the rounds negligible. */
+const roundBytes = 64 << 20;
+
+/** The same on all ranks, and a multiple of 4. */
+export function stagedBytes({ shape, shard, isBfloat16 }: BaseWeight): number {
+  const elements = shard === undefined ? elementsOf(shape) : shardElements(elementsOf(shape), shard.count);
+  return 4 * (isBfloat16 ? Math.ceil(elements / 2) : elements);
+}
+
+/**
+ * Divides the weights in the same way on all ranks. A round has only replicated weights or only shards, and exceeds
+ * `maxBytes` only if it has a single weight.
+ */
+export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes): BaseWeight[][] {
+  return [replicated(weights), sharded(weights)].flatMap((ofKind) => {
+    const rounds: BaseWeight[][] = [];
+    let bytes = Infinity;
+    for (const weight of ofKind) {
+      bytes += stagedBytes(weight);
+      if (bytes > maxBytes) {
+        rounds.push([]);
+        bytes = stagedBytes(weight);
+      }
+      rounds.at(-1)!.push(weight);
+    }
+    return rounds;
+  });
+}
+
+/** The size of the staging buffer. */
+export function stagingBytes(rounds: readonly BaseWeight[][]): number {
+  return Math.max(0, ...rounds.map((round) => round.reduce((sum, weight) => sum + stagedBytes(weight), 0)));
+}

@@ -1,0 +1,98 @@
+import { wholeTensor } from '../../checkpoint/shards.ts';
+import { chunkBytes, type StateLayout, totalBytes } from '../../checkpoint/state-buffer.ts';
+import { AllReduceError } from '../../communication/all-reduce-error.ts';
+import type { CompiledTraining } from '../../compile/build.ts';
+import { elementsOf, type Handle } from '../../engine/tensor.ts';
+import type { HostTensor, Shard, StateTensor } from '../../graph/saved-model.ts';
+import { matchStateDict, openStateDict } from '../../hugging-face/load-weights.ts';
+import { listNames } from '../../model-files/initial-weights.ts';
+import { matchQuantized } from '../../model-files/quantized-weights.ts';
+import { weightsError } from '../../model-files/read-weights.ts';
+import { loadReads, planReads, type Read } from '../../model-files/sharded-reading.ts';
+import type { SourceTensor } from '../../model-files/source-tensor.ts';
+import { quantizedShapes } from '../../program/pretrained.ts';
+import { ProgramError } from '../../program/program-error.ts';
+import { padded } from '../../step/state-transfer.ts';
+import type { PieceReceivers, PieceSender } from '../../transfer/pieces.ts';
+
+export interface ReadBaseRequest {
+  /** The weights of one round, in the staging buffer. */
+  state: StateLayout<HostTensor>;
+  /** The weights of all rounds. */
+  names: readonly string[];
+  /** Set for shards. This rank then reads its share, and sends the others their parts of it. */
+  sharing?: { receivers: PieceReceivers; reader: Shard } | undefined;
+}
+
+/** The compute thread's part in loading the weights of the base model. See rank/state/base-model.ts. */
+export class BaseWeights {
+  /** By name. */
+  readonly uploaded = new Map<string, Handle>();
+  /** The weights that the training step does not use. Validation may upload them. */
+  readonly unused: StateTensor[] = [];
+  readonly #training: CompiledTraining;
+  readonly #buffers: SharedArrayBuffer[] = [];
+  #sources: ReadonlyMap<string, SourceTensor> | undefined;
+  #peers: PieceSender | undefined;
+
+  constructor(training: CompiledTraining) {
+    this.#training = training;
+  }
+
+  /** Throws ProgramError, StorageError or AllReduceError. */
+  async read({ state: { tensors: targets }, names, sharing }: ReadBaseRequest): Promise<void> {
+    const { model, initializers } = this.#training;
+    const all = (this.#sources ??= await this.#match(new Set(names)));
+    const sources = targets.map(({ name }) => all.get(name)!);
+    // The compute threads of other jobs start without loading gRPC.
+    if (sharing) this.#peers ??= new (await import('../../transfer/pieces.ts')).PieceSender(sharing.receivers);
+    const series = { totalBytes: totalBytes(initializers.frozen!), buffers: this.#buffers };
+    try {
+      await loadReads(readsOf(sources, sharing?.reader ?? wholeTensor), { targets, peers: this.#peers, series });
+    } catch (cause) {
+      throw cause instanceof AllReduceError ? cause : weightsError(model.pretrained!.source!.name, cause);
+    }
+  }
+
+  /** The tensors may be overwritten afterwards. Throws EngineError. */
+  upload(tensors: readonly HostTensor[]): void {
+    const { graph, request } = this.#training;
+    for (const tensor of tensors) {
+      const constant = graph.constants.find(({ weight }) => weight === tensor.name);
+      if (constant === undefined) {
+        this.unused.push({ ...tensor, data: tensor.data.slice() as Float32Array });
+        continue;
+      }
+      const { shape, dtype, storage } = graph.values[constant.value]!;
+      this.uploaded.set(tensor.name, request.engine.upload(padded(tensor).data, shape, dtype, storage));
+    }
+  }
+
+  /** Call after the last round. */
+  close(): void {
+    this.#peers?.[Symbol.dispose]();
+    this.#buffers.length = 0;
+    this.#sources = undefined;
+  }
+
+  /** An initial adapter changes none of these weights, so it need not exist any more. */
+  async #match(names: ReadonlySet<string>): Promise<ReadonlyMap<string, SourceTensor>> {
+    const pretrained = this.#training.model.pretrained!;
+    const source = pretrained.source!;
+    const stateDict = await openStateDict(source);
+    const layout = { tensors: this.#training.initializers.frozen!.filter(({ name }) => names.has(name)) };
+    const { sources, missing } = await matchQuantized(layout, quantizedShapes(pretrained), (each) =>
+      matchStateDict(source.name, each, pretrained, stateDict),
+    );
+    if (missing.length === 0) return sources;
+    throw new ProgramError('badWeights', `${source.name} lacks the frozen weights ${listNames(missing)}`);
+  }
+}
+
+/** A large weight is divided on its own. If it keeps its order, as experts do, each rank then reads its own shard. */
+function readsOf(sources: readonly SourceTensor[], reader: Shard): Read[] {
+  const { large = [], others = [] } = Object.groupBy(sources, ({ shape, transposed }) =>
+    !transposed && 4 * elementsOf(shape) >= reader.count * chunkBytes ? 'large' : 'others',
+  );
+  return [...large.map((source) => [source]), others].flatMap((group) => planReads(group, reader));
+}
