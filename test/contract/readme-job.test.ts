@@ -16,7 +16,7 @@ describe("README's job on 32 H100 @integration", function () {
     const podGiB = (8 * hostBytes(planned, 32)) / 2 ** 30;
     assert.ok(podGiB < 128, `${podGiB} GiB of host memory`);
     const seconds = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
-    return { ...update, seconds, shareOfBudget: memoryAccount!.peakBytes / machine.deviceBytes };
+    return { ...update, seconds, podGiB, shareOfBudget: memoryAccount!.peakBytes / machine.deviceBytes };
   }
 
   it('crosses the network once per update, and leaves a tenth of its budget', async () => {
@@ -29,9 +29,11 @@ describe("README's job on 32 H100 @integration", function () {
   });
 
   it('keeps its frozen weights off the network with LoRA', async () => {
-    const { sharding, seconds } = await plan({ lora: { rank: 16, targetModules: 'all-linear' } });
+    const { sharding, seconds, podGiB } = await plan({ lora: { rank: 16, targetModules: 'all-linear' } });
     // Gathering them once would take 3.9 s.
     assert.equal(sharding, 'Hybrid');
     assert.ok(seconds < 1.5, `${seconds} s`);
+    // The runtime has 48 GiB, and the frozen weights would add 15 GiB in bfloat16.
+    assert.ok(podGiB < 53, `${podGiB} GiB of host memory`);
   });
 });

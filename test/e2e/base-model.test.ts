@@ -5,19 +5,21 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
+import { toBfloat16 } from '../../worker/engine/xla/bfloat16.ts';
 import { fixture, readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
 import { loadModel } from '../../worker/inspect/model.ts';
 import { S3Storage } from '../../worker/storage/s3.ts';
 import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { EmulatedGpuRig } from './emulated-gpu/rig.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
-import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
+import { patience, range, type WorkerGroupOptions } from './worker-group.ts';
 
 const xla = { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' };
 
 /** Writes a Llama whose matrices are all `width` × `width`, except for the embedding. */
-function writeLlama(folder: string, width: number, layers: number): void {
+function writeLlama(folder: string, width: number, layers: number, storedType: 'F32' | 'BF16' = 'F32'): void {
   const matrices = ['q', 'k', 'v', 'o'].map((name) => `self_attn.${name}`).concat('mlp.gate', 'mlp.up', 'mlp.down');
   const ofLayer = (layer: number) => [
     ...matrices.map((name) => ({ name: `model.layers.${layer}.${name}_proj.weight`, shape: [width, width] })),
@@ -35,16 +37,18 @@ function writeLlama(folder: string, width: number, layers: number): void {
   const values = new Float32Array(count).map((_, at) => 0.05 * Math.sin(at * (at % 97)));
   const sizes = { hidden_size: width, intermediate_size: width, num_hidden_layers: layers, num_attention_heads: 4 };
   const config = { model_type: 'llama', vocab_size: 32, tie_word_embeddings: true, ...sizes };
-  mkdirSync(folder);
+  const header = safetensorsHeader(tensors.map((tensor) => ({ ...tensor, storedType })), {});
+  const data = byteChunks(storedType === 'BF16' ? toBfloat16(values) : values);
+  mkdirSync(folder, { recursive: true });
   writeFileSync(`${folder}/config.json`, JSON.stringify(config));
-  writeFileSync(`${folder}/model.safetensors`, Buffer.concat([safetensorsHeader(tensors, {}), ...byteChunks(values)]));
+  writeFileSync(`${folder}/model.safetensors`, Buffer.concat([header, ...data]));
 }
 
 describe('a LoRA job and its base model', function () {
   this.timeout(900_000);
-  let rig: WorkerRig;
+  let rig: EmulatedGpuRig;
   beforeEach(() => {
-    rig = new WorkerRig();
+    rig = new EmulatedGpuRig();
   });
   afterEach(() => rig.close());
 
@@ -168,6 +172,45 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen*')), []);
     await complete(rig, { ...qlora(at('folder')), ...undisturbed, steps: 4 });
     await assertSameAdapter(1e-3);
+  });
+
+  /** A job whose export would replace its base model stores the frozen weights, and so has them in its state buffer. */
+  async function assertSameAsFromStateBuffer(job: WorkerGroupOptions, width: number, layers: number): Promise<void> {
+    const own = at('checkpoints/models/default/undisturbed');
+    writeLlama(own, width, layers, 'BF16');
+    const hub = new HubServer(own);
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const env = { ...job.env, HF_ENDPOINT: await hub.listen() };
+    // Only the first pod downloads the files.
+    const envByWorker = range(3).map((pod) => ({ ...job.envByWorker?.[pod], HF_HOME: at(`cache-${pod}`) }));
+    const common = { ...job, env, envByWorker, precision: 'BFloat16', deterministic: true, steps: 2 } as const;
+    const streamed = await complete(rig, { ...lora('test/llama'), ...common });
+    assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
+    const stored = await complete(rig, { ...lora(own), ...common, ...undisturbed });
+    assert.notDeepEqual(globSync(at('checkpoints/*/frozen-*')), []);
+    assert.equal(streamed.digest, stored.digest);
+  }
+
+  it('trains on the same weights in bfloat16 if they pass through no state buffer @native', () =>
+    assertSameAsFromStateBuffer({ worldSize: 2, env: xla }, 64, 1));
+
+  for (const sharding of ['None', 'Full'] as const)
+    it(`does so in several rounds, on three emulated GPUs with ${sharding} @long`, async () => {
+      const job = await rig.onGpus({ worldSize: 3, sharding }, { delayMs: 0 });
+      await assertSameAsFromStateBuffer(job, 2048, sharding === 'Full' ? 4 : 2);
+    });
+
+  it("trains on the weights of rank 0 if another pod's copy differs @long", async () => {
+    writeLlama(at('hub'), 64, 1);
+    const hub = new HubServer(at('hub'));
+    using _ = { [Symbol.dispose]: () => hub.close() };
+    const envByWorker = range(2).map((pod) => ({ HF_HOME: at(`cache-${pod}`) }));
+    const job = { ...lora('test/llama'), worldSize: 2, steps: 2, env: { HF_ENDPOINT: await hub.listen() }, envByWorker };
+    const expected = await complete(rig, { ...job, ...undisturbed });
+    cpSync(at('cache-0'), at('cache-1'), { recursive: true, verbatimSymlinks: true });
+    const [copy] = globSync(at('cache-1/**/model.safetensors')) as [string];
+    writeFileSync(copy, new Uint8Array(readFileSync(copy)).fill(0, -4096));
+    assert.equal((await complete(rig, job)).digest, expected.digest);
   });
 
   it("resumes DPO on another job's adapter with Hybrid, and downloads in only one of two pods @long", async () => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { fitsPool, requestsOf } from '../../worker/compile/budget/replay.ts';
+import { hostBytes } from '../../worker/compile/build.ts';
 import { estimatedTarget } from '../../worker/compile/plan-target.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import type { GpuModel } from '../../worker/engine/gpu-models.ts';
@@ -31,6 +32,9 @@ const jobs: Readonly<Record<string, PublishedJob>> = {
   ...Object.fromEntries(Object.entries(largeJobs).map(([title, job]) => [`${title} on an H100 @long`, job])),
 };
 
+/** Two bytes for each weight that the job loads. */
+const bfloat16FilesBytes = { 'Qwen3-30B-A3B with LoRA': 2 * 30.53e9, 'GLM-4.5-Air with LoRA': 2 * 106e9 };
+
 describe("an estimated plan in a model of XLA's allocator", function () {
   this.timeout(600_000);
 
@@ -38,6 +42,13 @@ describe("an estimated plan in a model of XLA's allocator", function () {
     it(`fits its pool: ${title}`, async () => {
       const { planned, target } = await planExample(job);
       console.log(`      ${assertFitsItsPool(planned, target)}`);
+    });
+
+  for (const [title, filesBytes] of Object.entries(bfloat16FilesBytes))
+    it(`needs less host memory than the files of its model have: ${title} @long`, async () => {
+      const { planned } = await planExample(jobs[`${title} on an H100 @long`]!);
+      const podBytes = 8 * hostBytes(planned, 8);
+      assert.ok(podBytes <= filesBytes, String(podBytes));
     });
 
   it('makes room if fragmentation exceeds the margin of the peak @long', async () => {

@@ -1,8 +1,8 @@
-import { replicated, sharded } from '../checkpoint/shards.ts';
-import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import { heldElements, replicated, sharded } from '../checkpoint/shards.ts';
+import { floatsIn, type StateLayout, specOf } from '../checkpoint/state-buffer.ts';
 import { shardElements } from '../communication/schedule/sharding.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import type { SavedModel, TensorSpec } from '../graph/saved-model.ts';
+import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { isWorthReferring } from '../hugging-face/base-model.ts';
 import { initialWeightsSource } from '../model-files/initial-weights.ts';
 import type { TrainingProgram } from '../program/define.ts';
@@ -64,4 +64,14 @@ export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes
 /** The size of the staging buffer. */
 export function stagingBytes(rounds: readonly BaseWeight[][]): number {
   return Math.max(0, ...rounds.map((round) => round.reduce((sum, weight) => sum + stagedBytes(weight), 0)));
+}
+
+/** The weights of a round, as views of the staging buffer. */
+export function stagedIn(staging: SharedArrayBuffer, round: readonly BaseWeight[]): HostTensor[] {
+  let offset = 0;
+  return round.map((weight) => {
+    const data = floatsIn(staging, offset, heldElements(weight), weight.isBfloat16);
+    offset += stagedBytes(weight);
+    return { ...specOf(weight), data };
+  });
 }

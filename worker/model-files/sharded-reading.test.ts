@@ -1,13 +1,15 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { distribute, type Peers } from '../checkpoint/pieces.ts';
-import type { TrainingState } from '../checkpoint/state.ts';
-import { allocateState } from '../checkpoint/state-buffer.ts';
+import { heldElements } from '../checkpoint/shards.ts';
+import { allocateState, type StateLayout } from '../checkpoint/state-buffer.ts';
 import { nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
 import { tf } from '../engine/tf.ts';
+import type { HostTensor } from '../graph/saved-model.ts';
 import { matchStateDict } from '../hugging-face/load-weights.ts';
 import { loadReads, planReads } from './sharded-reading.ts';
-import type { SourceTensor } from './source-tensor.ts';
+import { type SourceTensor, withBfloat16Of } from './source-tensor.ts';
+import { concatenated } from './weight-edits.ts';
 
 import '../engine/tfjs/cpu.ts';
 
@@ -18,7 +20,7 @@ const tensors = fc.array(
 );
 
 /** Tensors are named by their position. */
-function connect(states: readonly TrainingState[]) {
+function connect(states: readonly StateLayout<HostTensor>[]) {
   const peersOf = (rank: number): Peers => ({
     rank,
     worldSize: states.length,
@@ -111,6 +113,37 @@ describe('the ranks that share initial weights', () => {
         const held = states.map((state) => [...state.tensors[at]!.data]);
         assert.deepEqual(held.flat(), Array.from({ length: spansPods ? 1 : pods }, () => expected).flat());
       }
+    });
+    await fc.assert(property);
+  });
+
+  it('copy the bits of fused bfloat16 matrices to shards of either type, without reading floats', async () => {
+    const [flag, count] = [fc.boolean(), fc.integer({ min: 1, max: 4 })];
+    const property = fc.asyncProperty(size, size, flag, flag, count, size, async (...all) => {
+      const [units, inputs, isTransposed, isBfloat16, count, most] = all;
+      const bits = Uint16Array.from({ length: 2 * units * inputs }, (_, at) => 0x3f80 + at);
+      const parts = [0, 1].map((part) => {
+        const readBfloat16 = async (target: Uint16Array, first: number) => {
+          assert.ok(first >= 0 && first + target.length <= units * inputs);
+          target.set(bits.subarray(part * units * inputs + first).subarray(0, target.length));
+        };
+        return { name: '', shape: [units, inputs], chunks: Object.assign(() => assert.fail(), { readBfloat16 }) };
+      });
+      const whole = withBfloat16Of(concatenated('0', [bits.length], parts), parts);
+      const source = { ...whole, ...(isTransposed && { transposed: { outputs: 2 * units, inputs } }) };
+      const states = Array.from({ length: count }, (_, index) => {
+        const spec = { name: '0', shape: source.shape, shard: { index, count } };
+        return { tensors: [{ ...spec, data: new (isBfloat16 ? Uint16Array : Float32Array)(heldElements(spec)) }] };
+      });
+      for (const [index, { tensors: targets }] of states.entries())
+        await loadReads(planReads([source], { index, count }, most), { targets, peers: connect(states)(index) });
+
+      const storedAt = (at: number) => (isTransposed ? (at % (2 * units)) * inputs + Math.floor(at / (2 * units)) : at);
+      const expected = Array.from(bits, (_, at) => (isBfloat16 ? bits[storedAt(at)] : 1 + storedAt(at) / 128));
+      assert.deepEqual(
+        states.flatMap(({ tensors }) => [...tensors[0]!.data]),
+        expected,
+      );
     });
     await fc.assert(property);
   });

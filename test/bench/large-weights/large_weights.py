@@ -1,6 +1,7 @@
 """The peer of `npm run bench -- large-weights`. It works in the current directory, and prints one line of JSON.
 
   make LAYERS      writes these layers of Qwen3-30B-A3B to model/, with random weights in bfloat16
+  load             from_pretrained, and one pass over all values, since it maps the files
   merge ADAPTER    loads, merges and saves with PEFT; the time of the imports is left out
   measure COMMAND  the times and the peak memory of another command
 """
@@ -24,6 +25,16 @@ def make(layers):
     model.save_pretrained('model', max_shard_size='500MB')
     tokenizer.save_pretrained('model')
     return {'parameters': model.num_parameters()}
+
+
+def load():
+    import torch
+    from transformers import AutoModelForCausalLM, Qwen3MoeForCausalLM  # noqa: F401, loads the model's code
+
+    start = time.process_time()
+    for parameter in AutoModelForCausalLM.from_pretrained('model', dtype=torch.bfloat16).parameters():
+        parameter.detach().view(torch.int32).max()
+    return {'cpuSeconds': time.process_time() - start, 'peakBytes': peak_bytes(resource.RUSAGE_SELF)}
 
 
 def merge(adapter):
@@ -53,4 +64,4 @@ def peak_bytes(processes):
 
 
 if __name__ == '__main__':
-    print(json.dumps({'make': make, 'merge': merge, 'measure': measure}[sys.argv[1]](*sys.argv[2:])))
+    print(json.dumps({'make': make, 'load': load, 'merge': merge, 'measure': measure}[sys.argv[1]](*sys.argv[2:])))

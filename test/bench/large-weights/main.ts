@@ -4,7 +4,7 @@
  * trained job for later runs. Two layers need Linux, two idle cores, XLA for CPUs, 12 GiB of memory and 10 GB of disk.
  */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, mkdtempDisposableSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, globSync, mkdirSync, mkdtempDisposableSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
@@ -13,7 +13,8 @@ import { integerOption, thisMachine } from '../document.ts';
 
 const hayate = [process.execPath, path.resolve(import.meta.dirname, '../../../deploy/cli/hayate.js')];
 const jobName = 'wide';
-const adapterFolder = `.hayate/volume/checkpoints/models/default/${jobName}`;
+const checkpoints = '.hayate/volume/checkpoints';
+const adapterFolder = `${checkpoints}/models/default/${jobName}`;
 
 interface Usage {
   cpuSeconds: number;
@@ -25,7 +26,12 @@ interface Usage {
 /** Runs a subcommand of large_weights.py in the benchmark's directory. */
 type Peer = (...args: string[]) => Usage;
 
-const parts: Record<string, (peer: Peer, directory: string) => object> = { merge: measureMerge };
+const parts: Record<string, (peer: Peer, directory: string) => object> = {
+  checkpoint: measureCheckpoint,
+  load: measureLoad,
+  memory: measureMemory,
+  merge: measureMerge,
+};
 
 /** `argv` excludes the benchmark name. */
 export async function run(argv: string[]): Promise<void> {
@@ -64,6 +70,14 @@ function peerIn(cwd: string): Peer {
   };
 }
 
+function manifest(name: string, precision: string): string {
+  const lora = { rank: 16, targetModules: 'all-linear' };
+  const parameters = { model: './model', data: './chats.jsonl', validationSplit: 0, lora };
+  const training = { program: { builtin: 'causal-lm' }, parameters, precision, globalBatchSize: 1, steps: 2 };
+  const spec = { workers: { replicas: 1 }, training };
+  return JSON.stringify({ apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec });
+}
+
 function train(peer: Peer, directory: string): void {
   const chats = Array.from({ length: 8 }, (_, number) => ({
     messages: [
@@ -71,14 +85,39 @@ function train(peer: Peer, directory: string): void {
       { role: 'assistant', content: String(2 * number) },
     ],
   }));
-  const lora = { rank: 16, targetModules: 'all-linear' };
-  const parameters = { model: './model', data: './chats.jsonl', validationSplit: 0, lora };
-  const training = { program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 1, steps: 2 };
-  const spec = { workers: { replicas: 1 }, training };
-  const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: jobName }, spec };
   writeFileSync(path.join(directory, 'chats.jsonl'), chats.map((chat) => `${JSON.stringify(chat)}\n`).join(''));
-  writeFileSync(path.join(directory, 'job.yaml'), JSON.stringify(job));
+  writeFileSync(path.join(directory, 'job.yaml'), manifest(jobName, 'Float32'));
   peer('measure', ...hayate, 'run', 'job.yaml');
+}
+
+/** The last checkpoint, and all that the job has written only once. */
+function measureCheckpoint(_: Peer, directory: string) {
+  const bytesOf = (pattern: string) =>
+    globSync(pattern, { cwd: directory }).reduce((sum, file) => sum + statSync(path.join(directory, file)).size, 0);
+  const [uid] = globSync('*/job.json', { cwd: path.join(directory, checkpoints) });
+  const checkpointBytes = bytesOf(`${checkpoints}/${path.dirname(uid!)}/{frozen*,*/step-2.*}`);
+  const adapterBytes = bytesOf(`${adapterFolder}/adapter_model.safetensors`);
+  return { checkpointBytes, adapterBytes, ratio: checkpointBytes / adapterBytes };
+}
+
+function jsonOf([command, ...args]: string[], cwd: string) {
+  return JSON.parse(execFileSync(command!, args, { cwd, stdio: ['ignore', 'pipe', 'inherit'] }).toString());
+}
+
+function measureLoad(peer: Peer, directory: string) {
+  const transformers = peer('load');
+  const ours = jsonOf([process.execPath, path.join(import.meta.dirname, 'load.ts')], directory);
+  const ratioWithHash = (ours.cpuSeconds + ours.hashSeconds) / transformers.cpuSeconds;
+  return { transformers, ...ours, ratio: ours.cpuSeconds / transformers.cpuSeconds, ratioWithHash };
+}
+
+/** The peak resident memory of the job's worker in bfloat16. On a CPU, it includes the weights on the device. */
+function measureMemory(peer: Peer, directory: string) {
+  const job = 'bfloat16.yaml';
+  writeFileSync(path.join(directory, job), manifest('narrow', 'BFloat16'));
+  const { memory } = jsonOf([...hayate, 'plan', job, '--json'], directory);
+  const { peakBytes } = peer('measure', ...hayate, 'run', job);
+  return { predictedBytes: memory.podRequestBytes, peakBytes };
 }
 
 function measureMerge(peer: Peer, directory: string) {

@@ -2,7 +2,7 @@
  * `npm run bench -- startup [--json]`: the CPU time of README's chat example, from the command's start to its end,
  * against the same job in TRL. The first run has empty caches and downloads the model. A last run without completions
  * gives their share. The runs of a round are concurrent, so that other load affects them equally. Needs XLA for CPUs
- * and 12 GiB of memory.
+ * and 9 GiB of memory.
  */
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
@@ -67,7 +67,8 @@ export async function run(argv: string[]): Promise<void> {
   };
 
   const first = await compare('first');
-  const [second, bare] = await Promise.all([compare('second'), hayate('--set', 'training.parameters.prompts=[]')]);
+  const second = await compare('second');
+  const bare = await hayate('--set', 'training.parameters.prompts=[]');
   const results = [first, { ...second, completionsShare: 1 - bare.cpuSeconds / second.cpuSeconds }];
   console.log(
     values.json ? JSON.stringify({ bench: 'startup', settings: values, machine: thisMachine(), results }) : results,

@@ -2,10 +2,10 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
-import { heldElements, wholeTensor } from '../../checkpoint/shards.ts';
-import { floatsIn, specOf } from '../../checkpoint/state-buffer.ts';
+import { wholeTensor } from '../../checkpoint/shards.ts';
+import { specOf } from '../../checkpoint/state-buffer.ts';
 import { drainConcurrently, runTasks } from '../../checkpoint/tasks/pool.ts';
-import { type BaseWeight, planRounds, stagedBytes, stagingBytes } from '../../compile/base-weights.ts';
+import { type BaseWeight, planRounds, stagedBytes, stagedIn, stagingBytes } from '../../compile/base-weights.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { Termination } from '../../errors/termination.ts';
 import type { HostTensor, TensorSpec } from '../../graph/saved-model.ts';
@@ -119,15 +119,6 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
     onProgress(loadingProgress(doneBytes / bytesOf(weights), weights.length, reportedMs - startedMs));
   }
   for (const name of names) shards?.targets.delete(name);
-}
-
-function stagedIn(staging: SharedArrayBuffer, round: readonly BaseWeight[]): HostTensor[] {
-  let offset = 0;
-  return round.map((weight) => {
-    const data = floatsIn(staging, offset, heldElements(weight), weight.isBfloat16);
-    offset += stagedBytes(weight);
-    return { ...specOf(weight), data };
-  });
 }
 
 /** It is a barrier, so that no piece arrives while a rank still uploads the previous round. */
