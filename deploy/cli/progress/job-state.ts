@@ -243,7 +243,9 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
 function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [] } = status ?? {};
   if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
-  if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && c.reason === 'Rejected')?.message;
+  // Any other reason repeats the failure, which has been shown.
+  const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
+  if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
   const waiting = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
   return (rejected ?? waiting)?.message;

@@ -17,7 +17,6 @@ import { canShrinkInstead } from '../elastic/facts.ts';
 import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
-import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
 import { isAwaited, removePods } from '../removal.ts';
@@ -44,6 +43,7 @@ import {
 } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, stragglerEvents } from '../status/status.ts';
 import { type Group, groupOf } from './group.ts';
+import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.ts';
 
 /**
  * Plans the current attempt. Missing pods are created until all have existed at the same time. After that, any lost

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { runningCluster } from '../testing/simulated-cluster.ts';
 import type { Testimony } from '../failure/testimony.ts';
+import { runningCluster } from '../testing/simulated-cluster.ts';
 
 /** The failure of a job with a worker on each of `nodes`. A number is the rank that the worker has lost. */
 function failureAfter(nodes: string, answers: readonly (number | 'silent')[]) {

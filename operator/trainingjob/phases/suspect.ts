@@ -5,9 +5,9 @@
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { Job } from '../desired/labels.ts';
+import type { Testimony } from '../failure/testimony.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from '../restart.ts';
-import type { Testimony } from '../failure/testimony.ts';
 
 /** Time for a worker to exit or become ready, and for its kubelet to report that. */
 export const kubeletDelayMs = 10_000;

@@ -14,18 +14,17 @@ export function claimKeyOf({ spec }: PersistentVolume): string | undefined {
 
 /** The name of a claim of the pod whose volume can be attached only to nodes that are lost, or that the pod avoids. */
 export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string | undefined {
-  if (nodes === undefined) return undefined;
+  const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
+  if (nodes === undefined || claims.length === 0) return undefined;
+  const usable = nodes.list().filter((node) => selectsNode(pod.spec, node) && !lossOf(nodes, node.metadata.name));
+  // The pod would find no node without its volumes either.
+  if (usable.length === 0) return undefined;
   const isOutOfReach = ({ spec }: PersistentVolume) => {
     const required = spec?.nodeAffinity?.required;
     if (required === undefined) return false;
     const affinity = { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } };
-    return !nodes
-      .list()
-      .some(
-        (node) => selectsNode({ affinity }, node) && selectsNode(pod.spec, node) && !lossOf(nodes, node.metadata.name),
-      );
+    return !usable.some((node) => selectsNode({ affinity }, node));
   };
-  const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
   return claims.find((name) => {
     // A released volume still names its former claim.
     const candidates = volumes?.indexed(`${pod.metadata.namespace}/${name}`) ?? [];
