@@ -37,7 +37,10 @@ function writeLlama(folder: string, width: number, layers: number, storedType: '
   const values = new Float32Array(count).map((_, at) => 0.05 * Math.sin(at * (at % 97)));
   const sizes = { hidden_size: width, intermediate_size: width, num_hidden_layers: layers, num_attention_heads: 4 };
   const config = { model_type: 'llama', vocab_size: 32, tie_word_embeddings: true, ...sizes };
-  const header = safetensorsHeader(tensors.map((tensor) => ({ ...tensor, storedType })), {});
+  const header = safetensorsHeader(
+    tensors.map((tensor) => ({ ...tensor, storedType })),
+    {},
+  );
   const data = byteChunks(storedType === 'BF16' ? toBfloat16(values) : values);
   mkdirSync(folder, { recursive: true });
   writeFileSync(`${folder}/config.json`, JSON.stringify(config));
@@ -205,7 +208,13 @@ describe('a LoRA job and its base model', function () {
     const hub = new HubServer(at('hub'));
     using _ = { [Symbol.dispose]: () => hub.close() };
     const envByWorker = range(2).map((pod) => ({ HF_HOME: at(`cache-${pod}`) }));
-    const job = { ...lora('test/llama'), worldSize: 2, steps: 2, env: { HF_ENDPOINT: await hub.listen() }, envByWorker };
+    const job = {
+      ...lora('test/llama'),
+      worldSize: 2,
+      steps: 2,
+      env: { HF_ENDPOINT: await hub.listen() },
+      envByWorker,
+    };
     const expected = await complete(rig, { ...job, ...undisturbed });
     cpSync(at('cache-0'), at('cache-1'), { recursive: true, verbatimSymlinks: true });
     const [copy] = globSync(at('cache-1/**/model.safetensors')) as [string];

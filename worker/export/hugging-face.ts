@@ -9,18 +9,11 @@ import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
 import { openStateDict } from '../hugging-face/load-weights.ts';
 import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
-import { isOfExperts, isOfRouter, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
 import { loadTensor, type ModelTensor } from '../model-files/source-tensor.ts';
-import {
-  buffered,
-  partOf,
-  transposed,
-  withLowRankUpdate,
-  withLowRankUpdates,
-  withRows,
-} from '../model-files/weight-edits.ts';
+import { buffered, type LowRank, lowRanksOf, partOf, transposed, withRows } from '../model-files/weight-edits.ts';
 import {
   copiedFiles,
   exportsAdapter,
@@ -98,7 +91,7 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
   return [
     ...copies,
     { name: modelCardName, content: [Buffer.from(modelCard(pretrained, model.history, given))] },
-    ...(isAdapter ? adapterFiles(model, pretrained, options) : await wholeModelFiles(model, pretrained, options)),
+    ...(await (isAdapter ? adapterFiles : wholeModelFiles)(model, pretrained, options)),
   ];
 }
 
@@ -126,14 +119,17 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
+async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { tensors } = model;
   const { source, weights, config, adapterConfig } = pretrained;
   const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
-  const stateDict = weights
-    .filter(({ role, isReference }) => role !== 'backbone' && !isReference)
-    .flatMap((each) => toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!))
-    .map((tensor) => ({ ...tensor, name: `base_model.model.${tensor.name}`, isTrained: true }));
+  const trained = weights.filter(({ role, isReference }) => role !== 'backbone' && !isReference);
+  const entries = await Array.fromAsync(trained, (each) =>
+    toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!),
+  );
+  const stateDict = entries
+    .flat()
+    .map((entry) => ({ ...entry, name: `base_model.model.${entry.name}`, isTrained: true }));
   const quantization = weights.some(({ quantized }) => quantized !== undefined) ? 'nf4' : undefined;
   return [
     // PEFT reads no shards.
@@ -161,17 +157,13 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const stateDict: ExportedTensor[] = [];
   for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
     const stored = model.tensors.get(mapping.name)!;
+    const entries = await toStateDict(mapping, stored);
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
-    const ownAdapter = adapters.get(mapping.name);
-    const rounding =
-      isTrained || isOfEarlierJob || ownAdapter
-        ? { isTrained: true }
-        : await unchanged(inPyTorchOrder(stored) ?? stored);
-    for (const entry of toStateDict(mapping, ownAdapter ? merged(stored, mapping, ownAdapter, model) : stored)) {
-      const adapter = adapters.get(entry.name);
-      if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
-      else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
-    }
+    // Reading the first values of a transposed weight would load all of it.
+    const asInItsFile = referenced.has(mapping.name) ? entries[0]! : stored;
+    const rounding = isTrained || isOfEarlierJob ? { isTrained: true } : await unchanged(asInItsFile);
+    const merged = withAdapters(mapping, entries, adapters, model);
+    stateDict.push(...merged.map((entry) => (entry.isTrained ? entry : { ...entry, ...rounding })));
   }
   for (const entry of await otherWeights(model, options)) stateDict.push({ ...entry, ...(await unchanged(entry)) });
 
@@ -195,19 +187,39 @@ async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
 }
 
 /**
- * An entry of the state dict or a stack of experts, with its adapter: two low-rank matrices, or the rows of trainable
- * tokens.
+ * The entries of a weight, with their low-rank updates or the rows of trainable tokens.
+ * @param adapters by what they adapt
  */
-function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMapping[], model: TrainedModel) {
-  const [a, b] = adapter as [WeightMapping, WeightMapping];
-  const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
-  if (a.tokenIds !== undefined) return withRows(entry, a.tokenIds, stored(a));
-  const { lora_alpha: alpha, r: rank } = model.layers.pretrained!.adapterConfig!;
-  const scale = a.scale ?? Number(alpha) / Number(rank);
-  if (isOfExperts(mapping)) return withLowRankUpdates(entry, stored(b), stored(a), scale);
-  if (isOfRouter(mapping)) return withLowRankUpdate(entry, stored(b), stored(a), scale);
-  if (mapping.layout !== 'transposed') return withLowRankUpdate(entry, stored(a), stored(b), scale);
-  return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
+function withAdapters(
+  mapping: WeightMapping,
+  entries: readonly ModelTensor[],
+  adapters: ReadonlyMap<string | undefined, readonly WeightMapping[]>,
+  { layers, tensors }: TrainedModel,
+): ExportedTensor[] {
+  const { lora_alpha: alpha, r: rank } = layers.pretrained!.adapterConfig ?? {};
+  const lowRankOf = (adapter: readonly WeightMapping[]): LowRank => {
+    const [a, b] = adapter.map(({ name }) => tensors.get(name)!) as [ModelTensor, ModelTensor];
+    const scale = adapter[0]!.scale ?? Number(alpha) / Number(rank);
+    // The adapters of experts and routers have PyTorch's order already. An embedding and a Conv1D have the inputs first.
+    if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
+    if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
+    return { left: transposed(b), right: transposed(a), scale };
+  };
+  const ofWholeWeight = adapters.get(mapping.name);
+  if (ofWholeWeight !== undefined) {
+    // A file may have a stack of experts as one entry, or an entry for each projection of each expert.
+    const updates = lowRanksOf(lowRankOf(ofWholeWeight), mapping.keys.length);
+    const count = updates.length / entries.length;
+    const updatesOf = (at: number) => updates.slice(at * count, (at + 1) * count);
+    return entries.map((entry, at) => ({ ...entry, updates: updatesOf(at), isTrained: true }));
+  }
+  return entries.map((entry) => {
+    const adapter = adapters.get(entry.name);
+    if (adapter === undefined) return entry;
+    const { name, tokenIds } = adapter[0]!;
+    if (tokenIds !== undefined) return { ...withRows(entry, tokenIds, tensors.get(name)!), isTrained: true };
+    return { ...entry, updates: lowRanksOf(lowRankOf(adapter)), isTrained: true };
+  });
 }
 
 /**
@@ -236,21 +248,21 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
-const inPyTorchOrder = (tensor: ModelTensor) => ('data' in tensor ? undefined : tensor.inPyTorchOrder);
-
 /** The values of a weight in the order of its entries in the state dict. */
-function inStateDictOrder(mapping: WeightMapping, tensor: ModelTensor, entryCount: number): ModelTensor {
-  const { layout } = mapping;
+async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: ModelTensor, entryCount: number) {
   const [experts = 1, ...matrix] = tensor.shape;
+  // NF4 has the outputs first, but GPT-2's Conv1D the inputs.
+  const hasPyTorchOrder = layout === 'transposed' || quantized === undefined;
+  if (hasPyTorchOrder && 'chunks' in tensor && tensor.inPyTorchOrder) return await tensor.inPyTorchOrder();
   if (layout === 'interleaved') return transposed({ ...tensor, shape: [experts, elementsOf(matrix)] });
-  if (layout === 'transposed') return inPyTorchOrder(tensor) ?? transposed(tensor);
+  if (layout === 'transposed') return transposed(tensor);
   return entryCount > 1 ? buffered(tensor) : tensor;
 }
 
 /** Only a weight that must be transposed is held in memory, while it is written. */
-function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
+async function toStateDict(mapping: WeightMapping, tensor: ModelTensor): Promise<ModelTensor[]> {
   const entries = stateDictEntries(mapping, tensor.shape);
-  const ordered = inStateDictOrder(mapping, tensor, entries.length);
+  const ordered = await inStateDictOrder(mapping, tensor, entries.length);
   let end = 0;
   const converted = entries.map((entry): ModelTensor => {
     const first = end;

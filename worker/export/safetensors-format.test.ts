@@ -7,7 +7,6 @@ import * as fc from 'fast-check';
 import { addLowRank, roundToHalves } from '../engine/host-kernels.ts';
 import { readWeights } from '../model-files/read-weights.ts';
 import { materialize } from '../model-files/testing/materialize.ts';
-import { withLowRankUpdate } from '../model-files/weight-edits.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { chunksOf } from '../storage/storage.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
@@ -99,7 +98,7 @@ describe('a Hugging Face export', () => {
     const weight = matrix('weight', [rows, columns]);
     const left = matrix('left', [rows, rank]);
     const right = matrix('right', [rank, columns]);
-    const merged = { ...withLowRankUpdate(weight, left, right, 0.1), isTrained: true };
+    const merged = { ...weight, updates: [{ left, right, scale: 0.1 }], isTrained: true };
     const { content } = safetensorsFile('model.safetensors', [merged], {}, { dtype: 'bfloat16' });
     const [, ...parts] = await Array.fromAsync(chunksOf(content), (chunk) => Buffer.from(chunk));
     assert.equal(parts.length, 2);

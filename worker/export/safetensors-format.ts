@@ -1,10 +1,12 @@
 import { crc32 } from 'node:zlib';
 import { safetensorsHeader } from '../checkpoint/format.ts';
-import { chunkBytes, totalBytes } from '../checkpoint/state-buffer.ts';
+import type { ElementRange } from '../checkpoint/shards.ts';
+import { chunkBytes, floatsIn, totalBytes } from '../checkpoint/state-buffer.ts';
 import { mapInOrder, poolFor, runOnValues } from '../checkpoint/tasks/pool.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { ModelFile } from '../model-files/layers-format.ts';
-import { type ModelTensor, readTensor } from '../model-files/source-tensor.ts';
+import { bfloat16ReaderOf, type ModelTensor, readTensor } from '../model-files/source-tensor.ts';
+import { type LowRank, loadUpdate, shapeOfUpdate } from '../model-files/weight-edits.ts';
 import { StorageError } from '../storage/storage-error.ts';
 
 export const exportDtypes = ['float32', 'bfloat16', 'float16'] as const;
@@ -24,6 +26,8 @@ export type ExportedTensor = ModelTensor & {
    * half the spacing of bfloat16, so rounding to nearest would restore the pretrained value and lose them.
    */
   isTrained?: boolean;
+  /** Added to the values, which are these matrices in sequence. */
+  updates?: readonly LowRank[];
   /** Takes precedence over that of the file. */
   dtype?: Dtype;
 };
@@ -88,29 +92,54 @@ export function shardedSafetensors(
   ];
 }
 
-const partLength = chunkBytes / 4;
+type TypedTensor = ExportedTensor & { dtype: Dtype };
+
+/** A range of a tensor of about a chunk. With an update, it has whole rows of the matrix that starts at `offset`. */
+interface Part extends ElementRange {
+  tensor: TypedTensor;
+  update: LowRank | undefined;
+  offset: number;
+}
+
+function partsOf(tensor: TypedTensor): Part[] {
+  return (tensor.updates ?? [undefined]).flatMap((update, at) => {
+    const [rows, columns] = update ? shapeOfUpdate(update) : [elementsOf(tensor.shape), 1];
+    const rowsPerPart = Math.max(1, Math.floor(chunkBytes / 4 / columns));
+    return Array.from({ length: Math.ceil(rows / rowsPerPart) }, (_, part) => {
+      const end = Math.min(rows, (part + 1) * rowsPerPart) * columns;
+      return { tensor, update, offset: at * rows * columns, first: part * rowsPerPart * columns, end };
+    });
+  });
+}
 
 /** Reads, merges and rounds several parts at once, also of different tensors, while earlier ones are written. */
-function storedValues(tensors: readonly (ExportedTensor & { dtype: Dtype })[]): AsyncIterable<Uint8Array> {
-  const parts = tensors.flatMap((tensor) => {
-    const elements = elementsOf(tensor.shape);
-    const firsts = Array.from({ length: Math.ceil(elements / partLength) }, (_, at) => at * partLength);
-    return firsts.map((first) => ({ tensor, first, length: Math.min(partLength, elements - first) }));
-  });
-  const bufferBytes = 4 * parts.reduce((most, { length }) => Math.max(most, length), 0);
+function storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uint8Array> {
+  const parts = tensors.flatMap(partsOf);
+  const bufferBytes = 4 * parts.reduce((most, { first, end }) => Math.max(most, end - first), 0);
   const buffers: SharedArrayBuffer[] = [];
   // Besides the parts that threads compute, one is being read and one written.
   const slots = poolFor(totalBytes(tensors)).threads + 2;
-  return mapInOrder(parts, slots, async ({ tensor, first, length }, slot) => {
-    const { name, dtype, isTrained } = tensor;
-    const buffer = (buffers[slot] ??= new SharedArrayBuffer(bufferBytes));
-    const values = new Float32Array(buffer, 0, length);
-    await readTensor(tensor, values, first);
-    if (dtype === 'float32') return new Uint8Array(buffer, 0, 4 * length);
-    const seed = isTrained ? crc32(name) + first : undefined;
-    const hasOverflowed = await runOnValues({ kind: 'roundToHalves', dtype, seed }, values);
-    if (hasOverflowed)
-      throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
-    return new Uint8Array(buffer, 0, 2 * length);
-  });
+  return mapInOrder(parts, slots, (part, slot) => encode(part, (buffers[slot] ??= new SharedArrayBuffer(bufferBytes))));
+}
+
+/** Returns the start of `buffer`. Values that stay in bfloat16 are never widened outside the processor's cache. */
+async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array> {
+  const { tensor, offset, first, end } = part;
+  const { name, dtype, isTrained } = tensor;
+  const readBfloat16 = dtype === 'float32' ? undefined : bfloat16ReaderOf(tensor);
+  const values = floatsIn(buffer, 0, end - first, readBfloat16 !== undefined);
+  const start = offset + first;
+  const update = part.update && (await loadUpdate(part.update, part));
+  await (values instanceof Uint16Array ? readBfloat16!(values, start) : readTensor(tensor, values, start));
+
+  if (dtype === 'float32') {
+    if (update !== undefined) await runOnValues({ kind: 'addLowRank', update }, values);
+    return new Uint8Array(buffer, 0, values.byteLength);
+  }
+  const isUnchanged = readBfloat16 !== undefined && dtype === 'bfloat16' && update === undefined;
+  const seed = isTrained ? crc32(name) + start : undefined;
+  const hasOverflowed = !isUnchanged && (await runOnValues({ kind: 'roundToHalves', update, dtype, seed }, values));
+  if (hasOverflowed)
+    throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
+  return new Uint8Array(buffer, 0, 2 * values.length);
 }

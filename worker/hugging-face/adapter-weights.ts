@@ -6,7 +6,6 @@ import {
   roundedToNf4,
   transposed,
   withLowRankUpdate,
-  withLowRankUpdates,
   withMeanRows,
   withRows,
 } from '../model-files/weight-edits.ts';
@@ -80,7 +79,7 @@ export class AdapterWeights {
     // PEFT stores A as [experts, rank, inputs] and B as [outputs, rank, experts], each flattened to a matrix.
     const stackOfA = { ...a, shape: [experts, rank, inputs] };
     const stackOfB = { ...transposed({ ...b, shape: [outputs * rank, experts] }), shape: [experts, outputs, rank] };
-    return withLowRankUpdates(stack, stackOfB, stackOfA, alpha / rank);
+    return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
   /**

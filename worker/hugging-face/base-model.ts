@@ -132,11 +132,11 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
       async function* storedChunks(range?: ElementRange) {
         yield* valuesOf(await sourceOf(spec), range);
       }
-      const stored = { ...spec, sha256, isOfBaseModel: true as const, chunks: storedChunks };
       const { layout, quantized } = mappings.get(spec.name) ?? {};
-      if (layout !== 'transposed' && quantized === undefined) return stored;
-      const inState = { ...stored, ...converted(spec, () => sourceOf(spec)), ranges: () => [rangeOf(spec)] };
-      return quantized === undefined ? { ...inState, inPyTorchOrder: stored } : inState;
+      const original = quantized === undefined && { inPyTorchOrder: () => sourceOf(spec) };
+      const common = { ...spec, ...original, sha256, isOfBaseModel: true as const };
+      if (layout !== 'transposed' && quantized === undefined) return { ...common, chunks: storedChunks };
+      return { ...common, ...converted(spec, () => sourceOf(spec)), ranges: () => [rangeOf(spec)] };
     });
     return { location: place, tensors, open };
   };

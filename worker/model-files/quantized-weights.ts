@@ -47,8 +47,8 @@ const originOf = ({ isOfBaseModel }: SourceTensor) => isOfBaseModel && { isOfBas
 
 function asFloats(source: ModelTensor, shape: readonly number[]): StreamedTensor {
   if (isStack(shape)) return inNf4Order(source, shape);
-  const inPyTorchOrder = inNf4Order(source, shape.toReversed());
-  return { ...transposed(inPyTorchOrder), inPyTorchOrder, ranges: () => [rangeOf({ shape })] };
+  const ordered = inNf4Order(source, shape.toReversed());
+  return { ...transposed(ordered), inPyTorchOrder: async () => ordered, ranges: () => [rangeOf({ shape })] };
 }
 
 /** A stack of experts may have gigabytes, so it is read in runs of blocks. */

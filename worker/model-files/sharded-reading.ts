@@ -100,7 +100,10 @@ export async function loadReads(
         const target = byName.get(source.name)!;
         const own = placeOf(source, target, read);
         const output = own ?? floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isBfloat16(target));
-        const pieces = values === placed ? [pieceOf(source.name, values, { first })] : await convert(source, values, first, output, run);
+        const pieces =
+          values === placed
+            ? [pieceOf(source.name, values, { first })]
+            : await convert(source, values, first, output, run);
         for (const piece of pieces) await distribute(piece, target, peers, own ? () => {} : place);
       }
       done++;
@@ -119,7 +122,13 @@ function placeOf(source: SourceTensor, target: HostTensor, { first, end }: Eleme
 }
 
 /** The pieces that the stored `values` from `first` on become. They are views of `data`. */
-async function convert(source: SourceTensor, values: Floats, first: number, data: Floats, run: RunTask): Promise<Piece[]> {
+async function convert(
+  source: SourceTensor,
+  values: Floats,
+  first: number,
+  data: Floats,
+  run: RunTask,
+): Promise<Piece[]> {
   const { name, shape, transposed, isQuantized } = source;
   const output = { name, shape: [data.length], data };
   if (isQuantized) {

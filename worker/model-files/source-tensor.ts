@@ -16,8 +16,8 @@ export interface StreamedTensor extends TensorSpec {
   ranges?: (() => ElementRange[]) | undefined;
   /** Known for the tensors of a checkpoint. */
   sha256?: string;
-  /** Set if the tensor is computed by transposing this one, which is cheaper to read. */
-  inPyTorchOrder?: StreamedTensor;
+  /** Set if the tensor is computed from these values, which are cheaper to read. */
+  inPyTorchOrder?: () => Promise<ModelTensor>;
   /** Set if reading it may download a model, so that one rank should read it for all. */
   isOfBaseModel?: true;
 }
@@ -55,7 +55,10 @@ export function withBfloat16Of(whole: StreamedTensor, parts: readonly StreamedTe
   const readBfloat16: ReadBfloat16 = async (target, offset) => {
     let start = -offset;
     for (const { shape, chunks } of parts) {
-      const { first, end } = overlap({ first: 0, end: target.length }, { first: start, end: start + elementsOf(shape) });
+      const { first, end } = overlap(
+        { first: 0, end: target.length },
+        { first: start, end: start + elementsOf(shape) },
+      );
       if (first < end) await chunks.readBfloat16!(target.subarray(first, end), first - start);
       start += elementsOf(shape);
     }

@@ -1,11 +1,13 @@
 import { type ElementRange, overlap, wholeTensor } from '../checkpoint/shards.ts';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
 import { runOnValues } from '../checkpoint/tasks/pool.ts';
+import type { LowRankUpdate } from '../engine/host-kernels.ts';
 import { nf4BlockSize } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { TensorSpec } from '../graph/saved-model.ts';
 import { loadReads, planReads } from './sharded-reading.ts';
 import {
+  bfloat16ReaderOf,
   loadTensor,
   type ModelTensor,
   readTensor,
@@ -20,50 +22,69 @@ import {
  * several cores by reading several ranges at once.
  */
 
-const wholeRange = ({ shape }: TensorSpec): ElementRange => ({ first: 0, end: elementsOf(shape) });
+const wholeRange = ({ shape }: Pick<TensorSpec, 'shape'>): ElementRange => ({ first: 0, end: elementsOf(shape) });
 
-/** `weight + scale · left · right`, for `[rows, columns]`, `[rows, rank]` and `[rank, columns]`. */
+/** `scale · left · right`, for `[rows, rank]` and `[rank, columns]`. */
+export interface LowRank {
+  left: ModelTensor;
+  right: ModelTensor;
+  scale: number;
+}
+
+/**
+ * The update of each matrix in a weight. For a stack, `left` and `right` have an additional first axis.
+ * @param splits divides the rows of each matrix into this many
+ */
+export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank[] {
+  const leftShape = [left.shape.at(-2)! / splits, left.shape.at(-1)!];
+  const rightShape = right.shape.slice(-2);
+  const lefts = held(left);
+  const rights = held(right);
+  return Array.from({ length: elementsOf(left.shape) / elementsOf(leftShape) }, (_, at) => ({
+    left: partOf(lefts, at * elementsOf(leftShape), leftShape),
+    right: partOf(rights, Math.floor(at / splits) * elementsOf(rightShape), rightShape),
+    scale,
+  }));
+}
+
+export const shapeOfUpdate = ({ left, right }: LowRank) => [left.shape[0]!, right.shape[1]!] as const;
+
+/** Reads what a kernel needs for a range of whole rows. */
+export async function loadUpdate(
+  { left, right, scale }: LowRank,
+  { first, end }: ElementRange,
+): Promise<LowRankUpdate> {
+  const [rank, columns] = right.shape as [number, number];
+  const leftRows = partOf(left, (first / columns) * rank, [(end - first) / columns, rank]);
+  return { left: await loadTensor(leftRows), right: await loadTensor(right), rank, scale };
+}
+
+/** `weight + scale · left · right`, for a matrix or a stack of them. */
 export function withLowRankUpdate(
   weight: ModelTensor,
   left: ModelTensor,
   right: ModelTensor,
   scale: number,
 ): StreamedTensor {
-  const [rank, columns] = right.shape as [number, number];
-  const heldLeft = held(left);
-  const heldRight = held(right);
-  return inParts(weight, columns, async (values, first) => {
-    const leftRows = partOf(heldLeft, (first / columns) * rank, [values.length / columns, rank]);
-    const update = { left: await loadTensor(leftRows), right: await loadTensor(heldRight), rank, scale };
-    await readTensor(weight, values, first);
-    await runOnValues({ kind: 'addLowRank', update }, values);
+  const matrices = lowRanksOf({ left, right, scale }).map((lowRank, at) => {
+    const shape = shapeOfUpdate(lowRank);
+    const matrix = partOf(weight, at * elementsOf(shape), shape);
+    return inParts(matrix, shape[1], async (values, first) => {
+      const update = await loadUpdate(lowRank, { first, end: first + values.length });
+      await readTensor(matrix, values, first);
+      await runOnValues({ kind: 'addLowRank', update }, values);
+    });
   });
-}
-
-/** {@link withLowRankUpdate} for each matrix of a stack. All three tensors have an additional first axis. */
-export function withLowRankUpdates(
-  stack: ModelTensor,
-  lefts: ModelTensor,
-  rights: ModelTensor,
-  scale: number,
-): StreamedTensor {
-  const heldLefts = held(lefts);
-  const heldRights = held(rights);
-  const matrices = Array.from({ length: stack.shape[0]! }, (_, at) => {
-    const matrixOf = (tensor: ModelTensor) => {
-      const shape = tensor.shape.slice(1);
-      return partOf(tensor, at * elementsOf(shape), shape);
-    };
-    return withLowRankUpdate(matrixOf(stack), matrixOf(heldLefts), matrixOf(heldRights), scale);
-  });
-  return concatenated(stack.name, stack.shape, matrices);
+  return concatenated(weight.name, weight.shape, matrices);
 }
 
 /** The values of a tensor from `start` on that fill `shape`. */
 export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
-  async function* chunks({ first, end }: ElementRange = { first: 0, end: elementsOf(shape) }) {
+  const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
     yield* valuesOf(tensor, { first: start + first, end: start + end });
-  }
+  };
+  const readBfloat16 = bfloat16ReaderOf(tensor);
+  if (readBfloat16 !== undefined) chunks.readBfloat16 = (target, first) => readBfloat16(target, start + first);
   return { name: tensor.name, shape, chunks };
 }
 
@@ -178,7 +199,7 @@ export function inParts(
   fill: (values: Float32Array, first: number) => Promise<void>,
 ): StreamedTensor {
   const partLength = unit * Math.max(1, Math.floor(chunkBytes / 4 / unit));
-  async function* chunks({ first, end } = wholeRange({ name, shape })) {
+  async function* chunks({ first, end } = wholeRange({ shape })) {
     const spare = 4 * partLength <= chunkBytes ? spareBuffers.pop()?.deref() : undefined;
     const buffer = spare ?? new SharedArrayBuffer(Math.max(chunkBytes, 4 * partLength));
     using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
@@ -214,7 +235,7 @@ function computed(name: string, shape: readonly number[], compute: () => Promise
     kept.catch(() => (kept = recent = undefined));
     return kept;
   };
-  async function* chunks({ first, end } = wholeRange({ name, shape })) {
+  async function* chunks({ first, end } = wholeRange({ shape })) {
     const values = kept ?? recent?.deref() ?? start();
     unread -= end - first;
     if (unread <= 0) kept = undefined;

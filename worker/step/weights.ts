@@ -199,7 +199,12 @@ export class Weights {
 }
 
 /** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */
-export function openLedger(engine: Engine, graph: Graph, weights: Weights, { rank = 0, uploaded }: { rank?: number; uploaded?: ReadonlyMap<string, Handle> | undefined } = {}): Ledger {
+export function openLedger(
+  engine: Engine,
+  graph: Graph,
+  weights: Weights,
+  { rank = 0, uploaded }: { rank?: number; uploaded?: ReadonlyMap<string, Handle> | undefined } = {},
+): Ledger {
   const ledger = new Ledger(engine);
   for (const constant of graph.constants) {
     const { shape, dtype, storage } = graph.values[constant.value] as Value;

@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { availableParallelism } from 'node:os';
+import type { Floats } from '../../engine/tensor.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { ReadableFile } from '../file.ts';
@@ -54,7 +55,7 @@ export function poolFor(bytes: number): { run: RunTask; threads: number } {
 const minTaskBytes = 1 << 20;
 
 /** Runs a task on a part of a tensor, on the pool if the part is large and in shared memory. */
-export function runOnValues<T extends Task>(task: T, data: Float32Array): Promise<TaskResults[T['kind']]> {
+export function runOnValues<T extends Task>(task: T, data: Floats): Promise<TaskResults[T['kind']]> {
   const { run } = poolFor(data.byteLength < minTaskBytes ? 0 : Infinity);
   return run(task, { name: '', shape: [data.length], data });
 }

@@ -1,7 +1,13 @@
 import { createHash, type Hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
-import { addLowRank, type HalfType, type LowRankUpdate, roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
+import {
+  addLowRank,
+  type HalfType,
+  type LowRankUpdate,
+  roundToHalves,
+  widenBfloat16,
+} from '../../engine/host-kernels.ts';
 import { dequantizeNf4, quantizeNf4 } from '../../engine/nf4.ts';
 import { allFinite, type Floats } from '../../engine/tensor.ts';
 import { transposeMatrix } from '../../engine/transpose.ts';
@@ -18,8 +24,7 @@ export type Task =
   | { kind: 'crc32' }
   | { kind: 'addLowRank'; update: LowRankUpdate }
   | { kind: 'roundToNf4' }
-  /** Overwrites the first half of the values with their bits. */
-  | { kind: 'roundToHalves'; dtype: HalfType; seed: number | undefined }
+  | ({ kind: 'roundToHalves' } & Rounding)
   | { kind: 'allFinite' }
   | { kind: 'fill'; fill: Fill }
   | ({ kind: 'convert' } & Conversion)
@@ -32,6 +37,13 @@ export interface Conversion {
   transposes?: { rows: number; window?: number } | undefined;
   /** The start of the tensor then gets the words of NF4. */
   quantizes?: boolean;
+}
+
+/** Overwrites the start of a tensor with the bits of its values, plus `update`. See {@link roundToHalves}. */
+interface Rounding {
+  update: LowRankUpdate | undefined;
+  dtype: HalfType;
+  seed: number | undefined;
 }
 
 export interface TaskResults {
@@ -54,7 +66,7 @@ export interface TaskResults {
 const fileHashes = new Map<string, Hash>();
 const float16Infinities = [0x7c00, 0xfc00];
 
-/** Only `convert`, `place` and the digests take a tensor in bfloat16. */
+/** Only `convert`, `roundToHalves`, `place` and the digests take a tensor in bfloat16. */
 export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind']] {
   const data = tensor.data as Float32Array;
   switch (task.kind) {
@@ -77,11 +89,8 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
       return void addLowRank(data, task.update);
     case 'roundToNf4':
       return void dequantizeNf4(quantizeNf4(data), data);
-    case 'roundToHalves': {
-      const halves = new Uint16Array(data.buffer, data.byteOffset, data.length);
-      roundToHalves(data, task.dtype, halves, task.seed);
-      return task.dtype === 'float16' && float16Infinities.some((bits) => halves.includes(bits));
-    }
+    case 'roundToHalves':
+      return roundInPlace(tensor.data, task);
     case 'allFinite':
       return allFinite(data);
     case 'fill':
@@ -93,6 +102,23 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
       placePiece(task.piece, tensor);
       return undefined;
   }
+}
+
+/** 512 KiB of float32, which stay in the cache from one kernel to the next. */
+const bandElements = 2 ** 17;
+
+function roundInPlace(values: Floats, { update, dtype, seed }: Rounding): boolean {
+  const halves = new Uint16Array(values.buffer, values.byteOffset, values.length);
+  const columns = update ? update.right.length / update.rank : 1;
+  const length = Math.min(values.length, columns * Math.ceil(bandElements / columns));
+  const floats = new Float32Array(length);
+  for (let first = 0; first < values.length; first += length) {
+    const band = floats.subarray(0, values.length - first);
+    cast(values.subarray(first, first + length), band);
+    if (update) addLowRank(band, { ...update, left: update.left.subarray((first / columns) * update.rank) });
+    roundToHalves(band, dtype, halves.subarray(first), seed === undefined ? undefined : seed + first);
+  }
+  return dtype === 'float16' && float16Infinities.some((bits) => halves.includes(bits));
 }
 
 function convert({ values, transposes, quantizes }: Conversion, target: Floats): void {

@@ -17,7 +17,10 @@ import { packMessage, unpackMessage } from './pack.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
-type Response = Extract<FromCompute, { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }>;
+type Response = Extract<
+  FromCompute,
+  { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }
+>;
 
 /** Events that the compute thread emits during compilation and training. */
 export type Report = Exclude<FromCompute, Response | { kind: 'failed' | 'storeRequest' }>;

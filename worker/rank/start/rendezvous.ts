@@ -155,7 +155,16 @@ export async function rendezvous(
   if (config.rank === 0 && initialWeights !== undefined && !isRestored) await pretrained.checkAdapterBase();
   const { referenced, held } = await loadBaseModel(
     context,
-    { built, compute, pretrained, group, retained, shards, broadcast: backend.broadcast, onProgress: (loading) => onProgress({ loading }) },
+    {
+      built,
+      compute,
+      pretrained,
+      group,
+      retained,
+      shards,
+      broadcast: backend.broadcast,
+      onProgress: (loading) => onProgress({ loading }),
+    },
     restored,
     initialWeights,
   );

@@ -57,7 +57,9 @@ export async function loadBaseModel(
   const names = isRank0 ? (restored.referenced ?? match?.referenced ?? []) : [];
   const own = { names, isNeeded: names.length > 0 && restored.outcome === undefined, planHash: built.planHash };
   if (own.isNeeded && restored.referenced !== undefined) await checkBaseFiles(context, pretrained, restored);
-  const plans = (await group.member.allGather('base', JSON.stringify(own))).map((text) => JSON.parse(text) as typeof own);
+  const plans = (await group.member.allGather('base', JSON.stringify(own))).map(
+    (text) => JSON.parse(text) as typeof own,
+  );
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
@@ -132,10 +134,12 @@ async function broadcastPieces(exchange: PieceExchange, tensors: readonly HostTe
   const { peers, allGather } = exchange;
   const targets = tensors.map((tensor) => ({ ...tensor, shard: wholeTensor }));
   await receiveInto(exchange, targets);
-  const send = (target: HostTensor) => distribute(pieceOf(target.name, target.data, { first: 0 }), target, peers, () => {});
-  if (peers.rank === 0) await drainConcurrently(targets, concurrentSends, async (queue) => {
-    for (const target of queue) await send(target);
-  });
+  const send = (target: HostTensor) =>
+    distribute(pieceOf(target.name, target.data, { first: 0 }), target, peers, () => {});
+  if (peers.rank === 0)
+    await drainConcurrently(targets, concurrentSends, async (queue) => {
+      for (const target of queue) await send(target);
+    });
   await allGather('base', '');
 }
 

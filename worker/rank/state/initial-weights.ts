@@ -210,7 +210,8 @@ export async function initializeWeights(
     (await group?.allGather('initialized', JSON.stringify(own)))?.map((text) => JSON.parse(text) as T) ?? [own];
   const [ofRank0] = await allGather({ files: (rank === 0 && (await pretrained?.fetch())) || [], refersToBase });
   const reads =
-    rank === 0 || (canReach(source, places.program, group!) && (pretrained?.canShareReading(ofRank0!.files, state) ?? true));
+    rank === 0 ||
+    (canReach(source, places.program, group!) && (pretrained?.canShareReading(ofRank0!.files, state) ?? true));
   const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
   const reader = { index: readers.indexOf(rank), count: readers.length };
   const initialWeights = { source, context: places, receivers: group?.receivers, reader };

@@ -47,7 +47,8 @@ export async function restoreWithPeers(
       ...requirements,
       // Of a replicated state, only rank 0 reads the program's initialWeights.
       ...(context.config.rank === 0 && {
-        initialize: (refersToBase: boolean) => Promise.all([initialize(refersToBase), shards && runOnPeers(shards, { kind: 'initialize', refersToBase })]),
+        initialize: (refersToBase: boolean) =>
+          Promise.all([initialize(refersToBase), shards && runOnPeers(shards, { kind: 'initialize', refersToBase })]),
       }),
       peers: shards?.peers,
       onPeers: shards && ((task) => runOnPeers(shards, task)),
@@ -79,7 +80,9 @@ async function followSearch(
     const task = JSON.parse(text) as PeerTask | SearchResult;
     if (task.kind === 'result') return task;
     const result =
-      task.kind === 'initialize' ? void (await initialize(task.refersToBase)) : await runShardTask(task, buffer, files, peers);
+      task.kind === 'initialize'
+        ? void (await initialize(task.refersToBase))
+        : await runShardTask(task, buffer, files, peers);
     // The results of a thousand ranks must fit one control message.
     await allGather('restore', result?.slice(0, 500) ?? '');
   }

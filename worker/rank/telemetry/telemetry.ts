@@ -187,7 +187,8 @@ export class Telemetry {
     if (compilation) this.#phases.compilationStarted();
     if (tokenizedRows !== undefined) log.info(`tokenizing the data: ${tokenizedRows} rows`);
     if (estimatedPlans !== undefined) log.info(`planning the step: ${estimatedPlans} plans estimated`);
-    if (loading) log.info(`read ${loading.tensors} of ${loading.total} initial weights; ${loading.remainingSeconds} s left`);
+    if (loading)
+      log.info(`read ${loading.tensors} of ${loading.total} initial weights; ${loading.remainingSeconds} s left`);
     if (!this.#ready) this.#preparation = preparation;
   }
 
