@@ -221,6 +221,7 @@ const transfer = z.object({
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
   /** Set while the weights are hashed. It is no `kind`, since an operator of 0.4 would reject the report. */
   isVerifying: z.boolean().optional(),
+  remainingSeconds: z.int().optional(),
 });
 export type Transfer = z.output<typeof transfer>;
 
@@ -238,7 +239,7 @@ export const workerReport = z.object({
   /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
   download: transfer.optional(),
   /** Progress of exporting the model, after training. */
-  export: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
+  export: z.object({ bytes: z.int(), totalBytes: z.int(), remainingSeconds: z.int().optional() }).optional(),
   /** Progress of writing rank 0's part of a large checkpoint. */
   saving: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
   /** Progress of reading and quantizing initial weights, until training starts. */
@@ -315,6 +316,19 @@ export function describeTransfer({ kind, isVerifying }: Transfer): string {
   if (kind === undefined) return `${isVerifying ? 'verifying' : 'downloading'} the weights`;
   if (kind === 'export') return 'exporting the model';
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
+}
+
+/** Returns a function that adds the time left to the reports of transfers, from the mean rate of the current one. */
+export function transferTimer(nowMs: () => number): (transfer: Transfer) => Transfer {
+  let start: { activity: string; bytes: number; ms: number } | undefined;
+  return (transfer) => {
+    const { bytes, totalBytes } = transfer;
+    const activity = describeTransfer(transfer);
+    if (start?.activity !== activity || bytes < start.bytes) start = { activity, bytes, ms: nowMs() };
+    const seconds = (nowMs() - start.ms) / 1000;
+    if (seconds < 1 || bytes === start.bytes) return transfer;
+    return { ...transfer, remainingSeconds: Math.ceil(((totalBytes - bytes) * seconds) / (bytes - start.bytes)) };
+  };
 }
 
 /** Whether rank 0 is not training, so that its step means nothing. */

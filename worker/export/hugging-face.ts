@@ -200,7 +200,7 @@ function withAdapters(
   const lowRankOf = (adapter: readonly WeightMapping[]): LowRank => {
     const [a, b] = adapter.map(({ name }) => tensors.get(name)!) as [ModelTensor, ModelTensor];
     const scale = adapter[0]!.scale ?? Number(alpha) / Number(rank);
-    // The adapters of experts and routers have PyTorch's order already. An embedding and a Conv1D have the inputs first.
+    // The adapters of experts and routers have the outputs first, and an embedding and a Conv1D their inputs.
     if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
     if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
     return { left: transposed(b), right: transposed(a), scale };

@@ -2,7 +2,7 @@ import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import type { Transfer } from '@hayate/crds/worker-config.ts';
+import { type Transfer, transferTimer } from '@hayate/crds/worker-config.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
@@ -10,8 +10,9 @@ import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
 import { describeExport, exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
-import { count, displayPath, formatRoundedSeconds } from '../format.ts';
+import { count, displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
+import { transferText } from '../progress/view.ts';
 import { accessOf } from '../submit/access.ts';
 import { clusterProblem } from '../submit/problems.ts';
 import {
@@ -49,10 +50,8 @@ export async function exportModels(
     const onFile = () => {
       mayReplace = true;
     };
-    const show = progressLines(job, terminal);
-    const onDownload = (transfer: Transfer) =>
-      show(`${transfer.isVerifying ? 'verifying' : 'downloading'} the base model`, transfer);
-    const onProgress = (bytes: number, totalBytes: number) => show('writing the model', { bytes, totalBytes });
+    const onDownload = progressLines(job, terminal);
+    const onProgress = (bytes: number, totalBytes: number) => onDownload({ kind: 'export', bytes, totalBytes });
     const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
     const load = (file: string) => checkpoints.load(file, base);
     const { step, model } = await withNewestIntact({ ...checkpoints, load }, selector, terminal, ({ model }) => {
@@ -70,21 +69,15 @@ export async function exportModels(
 
 const progressEveryMs = 5000;
 
-/** Prints the share that is done and the time left, for each activity that takes long. */
-function progressLines(job: string, terminal: Terminal): (activity: string, done: Transfer) => void {
-  let start: { activity: string; bytes: number; ms: number } | undefined;
-  let shownMs = 0;
-  return (activity, { bytes, totalBytes }) => {
-    const nowMs = terminal.now();
-    if (start?.activity !== activity || bytes < start.bytes) {
-      start = { activity, bytes, ms: nowMs };
-      shownMs = nowMs;
-    }
-    if (nowMs - shownMs < progressEveryMs || bytes === start.bytes || bytes === totalBytes) return;
-    shownMs = nowMs;
-    const bytesPerSecond = (1000 * (bytes - start.bytes)) / (nowMs - start.ms);
-    const left = formatRoundedSeconds((totalBytes - bytes) / bytesPerSecond);
-    terminal.write(`${job}: ${activity}, ${Math.floor((100 * bytes) / totalBytes)} %, ${left} left\n`);
+/** Prints the progress of a transfer that takes long. */
+function progressLines(job: string, terminal: Terminal): (transfer: Transfer) => void {
+  const withTimeLeft = transferTimer(() => terminal.now());
+  let shownMs = terminal.now();
+  return (transfer) => {
+    const timed = withTimeLeft(transfer);
+    if (terminal.now() - shownMs < progressEveryMs) return;
+    shownMs = terminal.now();
+    terminal.write(`${job}: ${transferText(timed)}\n`);
   };
 }
 

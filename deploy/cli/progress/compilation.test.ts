@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { transferTimer } from '@hayate/crds/worker-config.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type JobState, observeJob, observeReport } from './job-state.ts';
 import { eventLines, plainProgress, progressLine } from './view.ts';
@@ -40,6 +41,20 @@ describe('the progress of a job that compiles', () => {
   it('shows the download of pretrained weights', () => {
     const state = { ...starting, report: { ...report, download: { bytes: 2 ** 27, totalBytes: 2 ** 28 } } };
     assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ downloading the weights, 128 MiB of 256 MiB');
+  });
+
+  it('shows the time left of each transfer, from its own rate', () => {
+    let nowMs = 0;
+    const withTimeLeft = transferTimer(() => nowMs);
+    const textAt = (seconds: number, mib: number, isVerifying: boolean) => {
+      nowMs = 1000 * seconds;
+      const download = withTimeLeft({ bytes: mib << 20, totalBytes: 100 << 20, isVerifying });
+      return plainProgress({ ...starting, report: { ...report, download } });
+    };
+    assert.match(textAt(5, 20, false)!, /of 100 MiB$/);
+    assert.match(textAt(15, 40, false)!, /downloading .* 30 s left$/);
+    assert.match(textAt(50, 50, true)!, /of 100 MiB$/);
+    assert.match(textAt(52, 75, true)!, /verifying .* 2 s left$/);
   });
 
   it('shows the broadcast of weights that have been loaded', () => {

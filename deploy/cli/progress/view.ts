@@ -86,9 +86,12 @@ function fields(state: JobState): string[] {
   return parts;
 }
 
-function transferText(transfer: Transfer): string {
-  return `${describeTransfer(transfer)}, ${formatBytes(transfer.bytes)} of ${formatBytes(transfer.totalBytes)}`;
+export function transferText(transfer: Transfer): string {
+  const { bytes, totalBytes, remainingSeconds } = transfer;
+  return `${describeTransfer(transfer)}, ${formatBytes(bytes)} of ${formatBytes(totalBytes)}${timeLeft(remainingSeconds)}`;
 }
+
+const timeLeft = (seconds: number | undefined) => (seconds ? `, ${formatRoundedSeconds(seconds)} left` : '');
 
 /**
  * What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar.
@@ -111,8 +114,7 @@ function startupOf(
     activities.push([transferText(download), download.bytes / download.totalBytes]);
   else if (loading) {
     const { tensors, total, remainingSeconds } = loading;
-    const left = remainingSeconds ? `, ${formatRoundedSeconds(remainingSeconds)} left` : '';
-    activities.push([`loading the weights, ${tensors}/${total} tensors${left}`, tensors / total]);
+    activities.push([`loading the weights, ${tensors}/${total} tensors${timeLeft(remainingSeconds)}`, tensors / total]);
   }
   if (activities.length === 0) return undefined;
   return {

@@ -5,6 +5,7 @@ import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   describeTransfer,
+  transferTimer,
   type FinalReport,
   isOfStartup,
   type Network,
@@ -86,6 +87,7 @@ export class Telemetry {
   readonly #compilation: CompilationTracker;
   readonly #phases: PhaseTracker;
   #download: Transfer | undefined;
+  readonly #withTimeLeft = transferTimer(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
   #saving: WorkerReport['saving'];
   #firstStep = 0;
@@ -204,7 +206,7 @@ export class Telemetry {
       of && describeTransfer(of) === describeTransfer(progress) ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
     if (tenths(progress) > tenths(this.#download))
       this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
-    this.#download = progress;
+    this.#download = this.#withTimeLeft(progress);
   }
 
   #bytesByCollective(): SentBytes {
