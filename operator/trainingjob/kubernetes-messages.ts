@@ -42,6 +42,11 @@ export function parseSchedulingFailure(message: string): SchedulingFailure {
   };
 }
 
+/** Omits why preemption would not help, which takes half of the scheduler's message. */
+export function withoutPreemption(message: string): string {
+  return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(/[.\s]+$/, '');
+}
+
 /** Undefined unless the pod is unschedulable. A nominated pod waits only for its preemption victims. */
 export function schedulingFailureOf({ status }: Pod): SchedulingFailure | undefined {
   const scheduled = status?.conditions?.find(({ type }) => type === 'PodScheduled');

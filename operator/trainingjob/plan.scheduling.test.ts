@@ -186,9 +186,12 @@ describe('planJob: a pod whose node is lost', () => {
     const cluster = clusterWithLostNode();
     cluster.nowMs += second;
     cluster.reconcile();
+    assert.doesNotMatch(messageOf(cluster, 'Running'), /should have terminated/, 'a kubelet may still confirm it');
+    cluster.nowMs += 10 * second;
+    cluster.reconcile();
     assert.match(messageOf(cluster, 'Running'), /vgg-w1-a1 .* should have terminated by .* force-deleted at /);
-    assert.equal(cluster.plan()?.requeueAfterMs, 119 * second);
-    cluster.nowMs += 119 * second;
+    assert.equal(cluster.plan()?.requeueAfterMs, 109 * second);
+    cluster.nowMs += 109 * second;
     cluster.reconcile();
     assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
   });

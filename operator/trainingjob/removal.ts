@@ -47,16 +47,25 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
     }
     const dueMs = Date.parse(deletionTimestamp);
     const leftMs = untilForceDeletionMs(pod, forceAfterMs, observed.timeLeft);
-    const isOverdue = leftMs < forceAfterMs;
-    // A kubelet ends the grace period of a pod that has terminated, a moment before the pod disappears.
-    const isConfirmed = pod.metadata.deletionGracePeriodSeconds === 0 && finalizers.length === 0;
-    if (isOverdue && !isConfirmed) removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
+    const overdueMs = forceAfterMs - leftMs;
+    if (overdueMs > confirmationMs && mayBlock(observed, pod))
+      removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
     if (leftMs <= 0) continue;
-    const nextMs = isOverdue ? leftMs : leftMs - forceAfterMs + 1;
+    // New pods stop waiting for the pod, then it is reported, and then it is force-deleted.
+    const nextMs = Math.min(...[1 - overdueMs, confirmationMs + 1 - overdueMs, leftMs].filter((ms) => ms > 0));
     removal.requeueAfterMs = Math.min(removal.requeueAfterMs ?? Infinity, nextMs);
   }
   return removal;
+}
+
+/** A kubelet kills a worker at the end of its grace period, and takes some seconds to confirm that. */
+const confirmationMs = 10_000;
+
+/** A pod on a lost node is expected to stay, and holds nothing that new pods need but its volumes. */
+function mayBlock({ nodes }: Observed, pod: Pod): boolean {
+  const hasClaim = pod.spec.volumes?.some(({ persistentVolumeClaim }) => persistentVolumeClaim !== undefined) === true;
+  return hasClaim || !hasSilentKubelet(pod, nodes);
 }
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */

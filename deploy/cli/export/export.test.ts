@@ -252,7 +252,7 @@ describe('hayate export', () => {
       ...checked.job,
       metadata: { name: 'vgg', namespace: 'vision', uid: 'u' },
       status: { workerImage: 'w:1' },
-    } as TrainingJob;
+    };
   }
 
   it('finds the checkpoints of a finished job on a volume that its pods share', () => {

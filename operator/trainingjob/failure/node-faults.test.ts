@@ -104,6 +104,8 @@ describe('a node that is turned off', () => {
     cluster.breakNode('n1', 'off');
     cluster.advance(50);
     assert.match(messageOf(cluster), /the worker on node n1 has stopped responding; the job needs another node/);
+    cluster.advance(30);
+    assert.equal(cluster.condition('Running'), 'False Waiting', 'the dead pod blocks nothing');
     cluster.advance(600);
     assert.match(messageOf(cluster), /taint.*; node n1 is turned off or unreachable; the job needs another node$/);
     cluster.healNode('n1');

@@ -3,7 +3,7 @@ import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { claimProblem } from '../desired/checkpoint-volume.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
-import { schedulingFailureOf, volumeAdvice } from '../kubernetes-messages.ts';
+import { schedulingFailureOf, volumeAdvice, withoutPreemption } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
 import { indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
@@ -58,7 +58,7 @@ function schedulingProblem(pod: Pod, observed: Observed): string | undefined {
   const isExplained = failure.blamesVolume || pod.spec.nodeSelector?.[hostnameLabel] !== undefined;
   if (stranded === undefined && (missing.length === 0 || isExplained)) return undefined;
   const advice = stranded === undefined ? 'the job needs another node' : volumeAdvice([stranded]);
-  return [`Unschedulable: ${failure.message.replace(/[.\s]+$/, '')}`, ...missing, advice].join('; ');
+  return [`Unschedulable: ${withoutPreemption(failure.message)}`, ...missing, advice].join('; ');
 }
 
 /**
