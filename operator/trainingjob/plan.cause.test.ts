@@ -124,7 +124,7 @@ describe('the cause in the status', () => {
     });
     cluster.terminate('vgg-w0-a1', 21);
     cluster.reconcile();
-    cluster.nowMs += 10_000;
+    cluster.nowMs += 20_000;
     cluster.reconcile();
     assert.match(messageOf(cluster), /force-deleted/);
     cluster.remove('vgg-w1-a1');
