@@ -14,7 +14,7 @@ spec:
         terminationGracePeriodSeconds: 120 # for a last checkpoint
         containers:
           - name: worker
-            resources: { requests: { cpu: 32, memory: 256Gi, ephemeral-storage: 64Gi } }
+            resources: { requests: { cpu: 32, memory: 57Gi, ephemeral-storage: 64Gi } }
             envFrom: [{ secretRef: { name: aws-credentials } }]
   training:
     program: { builtin: causal-lm }
