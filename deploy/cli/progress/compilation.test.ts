@@ -34,8 +34,8 @@ describe('the progress of a job that compiles', () => {
   });
 
   it('shows the weights that have been loaded', () => {
-    const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8 } } };
-    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors');
+    const state = { ...starting, report: { ...report, loading: { tensors: 4, total: 8, remainingSeconds: 20 } } };
+    assert.equal(progressLine(state, 80), 'gpt2  ██████████░░░░░░░░░░ loading the weights, 4/8 tensors, 20 s left');
   });
 
   it('shows the download of pretrained weights', () => {
