@@ -7,14 +7,14 @@ import { assertFitsItsPool, largeJobs, planExample } from '../gpu/examples.ts';
 describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);
 
-  /** Asserts that it fits the GPU, and that a pod's request for 128Gi is enough. Its time is that at 25 Gbit/s. */
+  /** Asserts that it fits the GPU, and that a pod's request for 74Gi is enough. Its time is that at 25 Gbit/s. */
   async function plan(more: object) {
     const job = largeJobs["README's 8B job"];
     const { planned, target } = await planExample({ ...job, parameters: { ...job.parameters, ...more } });
     assertFitsItsPool(planned, target);
     const { update, machine, memoryAccount } = planned;
     const podGiB = (8 * hostBytes(planned, 32)) / 2 ** 30;
-    assert.ok(podGiB < 128, `${podGiB} GiB of host memory`);
+    assert.ok(podGiB < 74, `${podGiB} GiB of host memory`);
     const seconds = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
     return { ...update, seconds, podGiB, shareOfBudget: memoryAccount!.peakBytes / machine.deviceBytes };
   }

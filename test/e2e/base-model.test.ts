@@ -184,10 +184,11 @@ describe('a LoRA job and its base model', function () {
     const hub = new HubServer(own);
     using _ = { [Symbol.dispose]: () => hub.close() };
     const env = { ...job.env, HF_ENDPOINT: await hub.listen() };
-    // Only the first pod downloads the files.
+    // Only the first pod downloads from the Hub, whereas all share the reading of a folder.
     const envByWorker = range(3).map((pod) => ({ ...job.envByWorker?.[pod], HF_HOME: at(`cache-${pod}`) }));
     const common = { ...job, env, envByWorker, precision: 'BFloat16', deterministic: true, steps: 2 } as const;
-    const streamed = await complete(rig, { ...lora('test/llama'), ...common });
+    cpSync(own, at('copy'), { recursive: true });
+    const streamed = await complete(rig, { ...lora(job.sharding === 'Full' ? at('copy') : 'test/llama'), ...common });
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
     const stored = await complete(rig, { ...lora(own), ...common, ...undisturbed });
     assert.notDeepEqual(globSync(at('checkpoints/*/frozen-*')), []);
@@ -216,6 +217,7 @@ describe('a LoRA job and its base model', function () {
       envByWorker,
     };
     const expected = await complete(rig, { ...job, ...undisturbed });
+    rmSync(at('cache-1'), { recursive: true });
     cpSync(at('cache-0'), at('cache-1'), { recursive: true, verbatimSymlinks: true });
     const [copy] = globSync(at('cache-1/**/model.safetensors')) as [string];
     writeFileSync(copy, new Uint8Array(readFileSync(copy)).fill(0, -4096));
