@@ -188,7 +188,7 @@ describe('a LoRA job and its base model', function () {
     const envByWorker = range(3).map((pod) => ({ ...job.envByWorker?.[pod], HF_HOME: at(`cache-${pod}`) }));
     const common = { ...job, env, envByWorker, precision: 'BFloat16', deterministic: true, steps: 2 } as const;
     cpSync(own, at('copy'), { recursive: true });
-    const streamed = await complete(rig, { ...lora(job.sharding === 'Full' ? at('copy') : 'test/llama'), ...common });
+    const streamed = await complete(rig, { ...lora(job.sharding === 'Full' && job.device === 'gpu' ? at('copy') : 'test/llama'), ...common });
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
     const stored = await complete(rig, { ...lora(own), ...common, ...undisturbed });
     assert.notDeepEqual(globSync(at('checkpoints/*/frozen-*')), []);
@@ -197,6 +197,9 @@ describe('a LoRA job and its base model', function () {
 
   it('trains on the same weights in bfloat16 if they pass through no state buffer @native', () =>
     assertSameAsFromStateBuffer({ worldSize: 2, env: xla }, 64, 1));
+
+  it('does so with shards that the first of three pods reads @long', () =>
+    assertSameAsFromStateBuffer({ worldSize: 3, sharding: 'Full', env: xla }, 64, 1));
 
   for (const sharding of ['None', 'Full'] as const)
     it(`does so in several rounds, on three emulated GPUs with ${sharding} @long`, async () => {
