@@ -188,7 +188,10 @@ describe('a LoRA job and its base model', function () {
     const envByWorker = range(3).map((pod) => ({ ...job.envByWorker?.[pod], HF_HOME: at(`cache-${pod}`) }));
     const common = { ...job, env, envByWorker, precision: 'BFloat16', deterministic: true, steps: 2 } as const;
     cpSync(own, at('copy'), { recursive: true });
-    const streamed = await complete(rig, { ...lora(job.sharding === 'Full' && job.device === 'gpu' ? at('copy') : 'test/llama'), ...common });
+    const streamed = await complete(rig, {
+      ...lora(job.sharding === 'Full' && job.device === 'gpu' ? at('copy') : 'test/llama'),
+      ...common,
+    });
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
     const stored = await complete(rig, { ...lora(own), ...common, ...undisturbed });
     assert.notDeepEqual(globSync(at('checkpoints/*/frozen-*')), []);
