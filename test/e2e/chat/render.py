@@ -8,9 +8,12 @@ import datetime
 import json
 import re
 import sys
+import warnings
 
 import jinja2.ext
 import jinja2.sandbox
+
+warnings.simplefilter("ignore", SyntaxWarning)
 
 
 def fail(message):
@@ -36,7 +39,10 @@ def render_all(source, requests):
     # A call block, as which transformers implements the tag, has its own scope.
     source = re.sub(r"(\{%-?\s*)generation", r"\1call(_) generated()", source)
     source = re.sub(r"(\{%-?\s*)endgeneration", r"\1endcall", source)
-    compiled = environment.from_string(source)
+    try:
+        compiled = environment.from_string(source)
+    except jinja2.TemplateSyntaxError:
+        return [None] * len(requests)
     return [render(compiled, request) for request in requests]
 
 

@@ -327,6 +327,40 @@ const expressions = [
   ...'none string number integer float boolean mapping iterable sequence'.split(' ').map((test) => `a is ${test}`),
 ];
 
+const binary = '+ - * / // ** ~ ~ + == != < <= > >= in and or'.split(' ').concat('not in');
+// `%` formats a text, which is not supported, and Jinja2 reads an `if` or `in` after a test as its argument.
+const postfix = ['% 2', '% -0.5', 'is odd ~ 1', 'is not string == true', 'is defined and 1'];
+const filters = 'string length abs int float first list default(1) tojson'.split(' ').map((name) => `| ${name}`);
+const atoms =
+  "0 1 2 3 5 -1 0.5 2.0 true false none 'a' 'b' '' '1' a b missing a[0] a[1:] b.k a[1].upper() (1,2)[1:]".split(' ');
+
+/** Expressions as text, with few parentheses, so that precedence and chaining decide their meaning. */
+const { whole } = fc.letrec<Record<'whole' | 'chain' | 'operand' | 'primary', string>>((tie) => {
+  const mostly = (usual: string, ...others: string[]) =>
+    fc.constantFrom(...others.flatMap((each) => [each, usual, usual, usual, usual]));
+  const spaced = (...parts: fc.Arbitrary<string>[]) => fc.tuple(...parts).map((texts) => texts.join(' '));
+  const enclosed = (open: string, close: string) => spaced(fc.constant(open), tie('whole'), fc.constant(close));
+  const rest = fc.array(spaced(fc.constantFrom(...binary), tie('operand')), { maxLength: 3 });
+  const conditional = spaced(tie('chain'), fc.constant('if'), tie('chain'), mostly('else 7', '', 'else 8 if a'));
+  return {
+    whole: fc.oneof({ weight: 9, arbitrary: tie('chain') }, conditional),
+    chain: spaced(
+      mostly('', 'not'),
+      tie('operand'),
+      rest.map((parts) => parts.join(' ')),
+    ),
+    operand: spaced(mostly('', '', '-', '+'), tie('primary'), mostly('', ...postfix, ...filters)),
+    primary: fc.oneof(
+      { maxDepth: 2 },
+      { weight: 20, arbitrary: fc.constantFrom(...atoms) },
+      { weight: 3, arbitrary: enclosed('(', ')') },
+      enclosed('[', ']'),
+      enclosed('(1,', ')'),
+      enclosed("({'k':", '})'),
+    ),
+  };
+});
+
 describe('Jinja expressions @e2e', function () {
   this.timeout(600_000);
   it('have the text and the errors of Jinja2 for any JSON values', () => {
@@ -340,6 +374,19 @@ describe('Jinja expressions @e2e', function () {
       return at < 0 ? [] : [[source, requests[at], renderHere(source, requests[at]!), expected[template]![at]]];
     });
     assert.deepEqual(differences, []);
+  });
+
+  it('have the text and the errors of Jinja2 however they are composed', () => {
+    const sources = fc.sample(whole, { numRuns: 5000, seed: 0 }).map((each) => `{{ ${each} }}`);
+    const request = '{"a":[1,"a"],"b":{"k":2}}';
+    const expected = renderInPython(
+      install(),
+      sources.map((source) => ({ source, requests: [request] })),
+    ).flat();
+    assert.ok(expected.filter((text) => text !== null).length > 1000);
+    const results = sources.map((source, at) => [source, renderHere(source, request), expected[at]]);
+    const differences = results.filter(([, here, there]) => here !== there);
+    assert.deepEqual(differences.slice(0, 10), []);
   });
 });
 

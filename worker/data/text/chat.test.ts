@@ -211,6 +211,15 @@ describe('Chats and completions', () => {
       await assert.rejects(open(rows, { chatTemplate }), error);
   }).timeout(60_000);
 
+  it('count the length of a text or a list as work, however an operation reaches it @integration', () => {
+    const start = "{% set s = 'a' * 9000000 %}{% set t = 'a' * 9000000 %}{% set l = range(99999) %}";
+    const onTexts = ['s.upper()', 's | lower', "'b' in s", '[s] == [t]', "'a'.startswith(s)", 's is upper'];
+    for (const operation of [...onTexts, "[s] | map('upper')", '[s] | unique', 'l + []', '{s: 1}[t]']) {
+      const render = compileJinja(`${start}{% for i in range(9999) %}{% set x = ${operation} %}{% endfor %}`);
+      assert.throws(() => render({}), /more than 10000000 steps/, operation);
+    }
+  }).timeout(60_000);
+
   /** The sequences of some rows, with their labels in brackets. */
   async function shown(rows: object[] | URL, options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
     const tokenizer = tokenizers['byte_level']!;

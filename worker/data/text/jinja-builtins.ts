@@ -13,6 +13,7 @@ import {
   join,
   maxListLength,
   Namespace,
+  scanned,
   str,
   strip,
   Tuple,
@@ -49,7 +50,7 @@ function taking<Self>(names: string, body: (self: Self, ...values: unknown[]) =>
 
 function asText(value: unknown): string {
   if (typeof value !== 'string') throw new TypeError(`expected str, but found ${typeOf(value)}`);
-  return value;
+  return scanned(value);
 }
 
 function asDict(value: unknown): Dict {
@@ -66,7 +67,8 @@ function arithmetic(operator: string, compute: (a: number, b: number) => number)
   return (a: unknown, b: unknown): unknown => {
     if (!isNumber(a) || !isNumber(b)) throw new TypeError(`cannot compute ${typeOf(a)} ${operator} ${typeOf(b)}`);
     const result = compute(Number(a), Number(b));
-    const isFloat = operator === '/' || typeOf(a) === 'float' || typeOf(b) === 'float';
+    const divides = operator === '/' || (operator === '**' && Number(b) < 0);
+    const isFloat = divides || typeOf(a) === 'float' || typeOf(b) === 'float';
     if (!Number.isFinite(result) || (!isFloat && Math.abs(result) > Number.MAX_SAFE_INTEGER))
       throw new RangeError(`${str(a)} ${operator} ${str(b)} is out of range`);
     return isFloat ? float(result) : result + 0;
@@ -76,10 +78,28 @@ function arithmetic(operator: string, compute: (a: number, b: number) => number)
 const add = arithmetic('+', (a, b) => a + b);
 const multiply = arithmetic('*', (a, b) => a * b);
 
-function repeat(items: string | readonly unknown[], times: unknown): unknown {
-  const count = items.length === 0 ? 0 : Math.max(0, asInteger(times));
+export const withSign = (sign: string, value: unknown) => multiply(value, sign === '-' ? -1 : 1);
+const isRepeatable = (value: unknown) => typeof value === 'string' || Array.isArray(value);
+
+/** The items as a sequence of the same type as `like`. */
+function sequenceLike(like: string | unknown[], items: unknown[]): unknown {
+  if (typeof like === 'string') return items.join('');
+  return like instanceof Tuple ? Tuple.from(items) : items;
+}
+
+function repeat(items: string | unknown[], times: unknown): unknown {
+  const count = Math.max(0, asInteger(times));
+  if (items.length === 0) return items;
   checkLength(items.length * count, typeof items === 'string' ? 'str' : 'list');
-  return typeof items === 'string' ? items.repeat(count) : Array<unknown>(count).fill(items).flat();
+  if (typeof items === 'string') return items.repeat(count);
+  return sequenceLike(items, scanned(Array<unknown>(count).fill(items).flat()));
+}
+
+/** The result has the sign of `b`, even if it is zero. */
+function modulo(a: number, b: number): number {
+  const rest = a % b;
+  if (rest === 0) return b < 0 ? -0 : 0;
+  return Math.sign(rest) === Math.sign(b) ? rest : rest + b;
 }
 
 export const operators = table<(a: unknown, b: unknown) => unknown>({
@@ -94,13 +114,16 @@ export const operators = table<(a: unknown, b: unknown) => unknown>({
   '~': (a, b) => str(a) + str(b),
   '+': (a, b) => {
     if (typeof a === 'string' && typeof b === 'string') return a + b;
-    return Array.isArray(a) && typeOf(a) === typeOf(b) ? a.concat(b) : add(a, b);
+    return Array.isArray(a) && typeOf(a) === typeOf(b) ? scanned(a.concat(b)) : add(a, b);
   },
-  '*': (a, b) => (typeof a === 'string' || Array.isArray(a) ? repeat(a, b) : multiply(a, b)),
+  '*': (a, b) => {
+    if (isRepeatable(a)) return repeat(a, b);
+    return isRepeatable(b) ? repeat(b, a) : multiply(a, b);
+  },
   '-': arithmetic('-', (a, b) => a - b),
   '/': arithmetic('/', (a, b) => a / b),
   '//': arithmetic('//', (a, b) => Math.floor(a / b)),
-  '%': arithmetic('%', (a, b) => a - b * Math.floor(a / b)),
+  '%': arithmetic('%', modulo),
   '**': arithmetic('**', (a, b) => a ** b),
 });
 
@@ -116,7 +139,7 @@ export function slice(value: unknown, start: unknown, stop: unknown, givenStep: 
   const end = clamp(asInteger(stop ?? (step > 0 ? items.length : -items.length - 1)));
   if (step === 0) throw new RangeError('the step of a slice is 0');
   const result = Array.from({ length: Math.ceil((end - first) / step) }, (_, at) => items[first + at * step]);
-  return typeof value === 'string' ? result.join('') : result;
+  return sequenceLike(value, result);
 }
 
 function split(text: string, separator: unknown, maxSplits: unknown): string[] {
@@ -169,7 +192,7 @@ const dictMethods = table<Method<Dict>>({
 
 function methodOf(self: unknown, name: unknown): Callable | undefined {
   const bind = <Self>(method: Method<Self> | undefined): Callable | undefined =>
-    method && ((positional, keywords) => method(self as Self, positional, keywords));
+    method && ((positional, keywords) => method(scanned(self) as Self, positional, keywords));
   if (typeof self === 'string') return bind(textMethods.get(name as string));
   return isDict(self) ? bind(dictMethods.get(name as string)) : undefined;
 }
@@ -193,7 +216,7 @@ export function itemOf(object: unknown, key: unknown): unknown {
 /** The argument `attribute` of filters is a path such as `function.name`. */
 function atPath(item: unknown, path: unknown): unknown {
   if (path === undefined || path === null) return item;
-  const keys = str(path).split('.');
+  const keys = scanned(str(path)).split('.');
   return keys.reduce((object: unknown, key) => itemOf(object, /^\d+$/.test(key) ? Number(key) : key), item);
 }
 
@@ -221,8 +244,8 @@ export const tests = table<(value: unknown, argument?: unknown) => unknown>({
   callable: isOneOf('function', 'Undefined'),
   odd: (value) => equals(remainder(value, 2), 1),
   even: (value) => equals(remainder(value, 2), 0),
-  lower: (value) => /\p{Ll}/u.test(str(value)) && !/[\p{Lu}\p{Lt}]/u.test(str(value)),
-  upper: (value) => /\p{Lu}/u.test(str(value)) && !/[\p{Ll}\p{Lt}]/u.test(str(value)),
+  lower: (value) => /\p{Ll}/u.test(scanned(str(value))) && !/[\p{Lu}\p{Lt}]/u.test(str(value)),
+  upper: (value) => /\p{Lu}/u.test(scanned(str(value))) && !/[\p{Ll}\p{Lt}]/u.test(str(value)),
   sameas: (value, other) => value === other,
   equalto: equals,
   eq: equals,
@@ -240,7 +263,7 @@ function selecting(isKept: boolean, hasPath: boolean): Method<unknown> {
 }
 
 const folded = (key: unknown, isCaseSensitive: unknown) =>
-  typeof key === 'string' && !isTrue(isCaseSensitive) ? key.toLowerCase() : key;
+  typeof key === 'string' && !isTrue(isCaseSensitive) ? scanned(key).toLowerCase() : key;
 
 function sort(value: unknown, reverse: unknown, isCaseSensitive: unknown, path: unknown): unknown[] {
   const keyOf = (item: unknown) => [folded(atPath(item, path), isCaseSensitive)];
@@ -260,6 +283,7 @@ function indent(value: unknown, width: unknown, first: unknown, blank: unknown):
 
 /** Like `float(value)`, but undefined instead of an error. */
 function numberOf(value: unknown): number | undefined {
+  if (value === undefined) throw new TypeError('it converts an undefined value to a number');
   const isDecimal = typeof value === 'string' && /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i.test(strip(value));
   return isNumber(value) || isDecimal ? Number(value) : undefined;
 }
@@ -279,7 +303,11 @@ const withDefault = taking('default_value boolean', (value: unknown, other = '',
   value === undefined || (isTrue(isForFalse) && !isTrue(value)) ? other : value,
 );
 
-export const filters: ReadonlyMap<string, Method<unknown>> = table<Method<unknown>>({
+export function filter(name: unknown, value: unknown, positional: readonly unknown[], keywords: Keywords): unknown {
+  return scanned(lookUp(filters, 'filter', name)(scanned(value), positional, keywords));
+}
+
+const filters = table<Method<unknown>>({
   tojson: taking('ensure_ascii indent separators sort_keys', (value, ensureAscii, width, separators, sortKeys) =>
     toJson(value, {
       ensureAscii: isTrue(ensureAscii),
@@ -306,13 +334,13 @@ export const filters: ReadonlyMap<string, Method<unknown>> = table<Method<unknow
     return numberOf(value) === undefined ? other : Math.trunc(numberOf(value)!) + 0;
   }),
   float: taking('default', (value, other = float(0)) => (numberOf(value) === undefined ? other : float(Number(value)))),
-  abs: (value) => (compare(value, 0) < 0 ? multiply(value, -1) : value),
+  abs: (value) => multiply(value, compare(value, 0) < 0 ? -1 : 1),
   length: lengthOf,
   count: lengthOf,
   list: (value) => Array.from(itemsOf(value)),
   first: (value) => itemsOf(value)[0],
   last: (value) => itemsOf(value).at(-1),
-  reverse: (value) => slice(typeof value === 'string' ? value : itemsOf(value), null, null, -1),
+  reverse: (value) => slice(typeof value === 'string' ? value : Array.from(itemsOf(value)), null, null, -1),
   join: taking('d attribute', (value, separator, path) =>
     join(itemsOf(value), str(separator), (item) => str(atPath(item, path))),
   ),
@@ -331,7 +359,7 @@ export const filters: ReadonlyMap<string, Method<unknown>> = table<Method<unknow
   rejectattr: selecting(false, true),
   map: (value, [name, ...positional], keywords) => {
     const items = itemsOf(isTrue(value) ? value : []);
-    if (name !== undefined) return items.map((item) => lookUp(filters, 'filter', name)(item, positional, keywords));
+    if (name !== undefined) return items.map((item) => filter(name, item, positional, keywords));
     const values = items.map((item) => atPath(item, keywords.get('attribute')));
     return values.map((each) => (each === undefined ? (keywords.get('default') ?? undefined) : each));
   },

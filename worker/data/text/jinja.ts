@@ -2,7 +2,7 @@ import * as library from '@huggingface/jinja';
 import {
   attributeOf,
   type Callable,
-  filters,
+  filter,
   globals,
   itemOf,
   type Keywords,
@@ -10,6 +10,7 @@ import {
   operators,
   slice,
   tests,
+  withSign,
 } from './jinja-builtins.ts';
 import {
   checkLength,
@@ -20,6 +21,7 @@ import {
   isTrue,
   itemsOf,
   Namespace,
+  scanned,
   str,
   Tuple,
   typeOf,
@@ -37,6 +39,9 @@ type Argument = Expression | Keyword | { type: 'SpreadExpression' | 'KeywordSpre
 type Call = { type: 'CallExpression'; callee: Expression; args: Argument[] };
 type Slice = { type: 'SliceExpression'; start?: Expression; stop?: Expression; step?: Expression };
 type Member = { type: 'MemberExpression'; object: Expression; property: Expression | Slice; computed: boolean };
+/** `depth` counts the parentheses around a token, which the syntax tree does not record. */
+type Token = { type: string; value: string; depth: number };
+type Binary = { type: 'BinaryExpression'; operator: Token; left: Expression; right: Expression };
 type Expression =
   | Identifier
   | Call
@@ -45,7 +50,7 @@ type Expression =
   | { type: 'ObjectLiteral'; value: Map<Expression, Expression> }
   | Member
   | { type: 'UnaryExpression'; operator: { value: string }; argument: Expression }
-  | { type: 'BinaryExpression'; operator: { value: string }; left: Expression; right: Expression }
+  | Binary
   | { type: 'FilterExpression'; operand: Expression; filter: Identifier | Call }
   | { type: 'TestExpression'; operand: Expression; test: Identifier; negate: boolean }
   | { type: 'SelectExpression'; lhs: Expression; test: Expression }
@@ -63,9 +68,24 @@ type Statement =
 
 /** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
 const { tokenize, parse } = library as unknown as {
-  tokenize: (source: string, options: { trim_blocks: boolean; lstrip_blocks: boolean }) => unknown;
-  parse: (tokens: unknown) => { body: Statement[] };
+  tokenize: (source: string, options: { trim_blocks: boolean; lstrip_blocks: boolean }) => Omit<Token, 'depth'>[];
+  parse: (tokens: Token[]) => { body: Statement[] };
 };
+
+function tokensOf(source: string): Token[] {
+  const tokens: Token[] = [];
+  let depth = 0;
+  for (const { type, value } of tokenize(source, { trim_blocks: true, lstrip_blocks: true })) {
+    if (type === 'OpenParen') depth++;
+    if (type === 'CloseParen') depth--;
+    const previous = tokens.at(-1);
+    // The parser would replace these two words with a token that has no depth.
+    const isNotIn = type === 'Identifier' && value === 'in' && previous?.type === type && previous.value === 'not';
+    if (isNotIn) tokens[tokens.length - 1] = { type: 'ComparisonBinaryOperator', value: 'not in', depth };
+    else tokens.push({ type, value, depth });
+  }
+  return tokens;
+}
 
 class Scope {
   readonly variables = new Map<string, unknown>();
@@ -89,7 +109,7 @@ export type Render = (variables: Readonly<Record<string, unknown>>) => string;
 
 /** Parses a template with the settings and globals of transformers. Both it and its result throw on errors. */
 export function compileJinja(source: string): Render {
-  const { body } = parse(tokenize(source.replaceAll(/\r\n?/g, '\n'), { trim_blocks: true, lstrip_blocks: true }));
+  const { body } = parse(tokensOf(source.replaceAll(/\r\n?/g, '\n')));
   return (variables) => {
     const scope = new Scope(globalScope);
     for (const [name, value] of Object.entries(variables))
@@ -222,16 +242,11 @@ function evaluate(node: Expression, scope: Scope): unknown {
       const bound = (expression: Expression | undefined) => expression && evaluate(expression, scope);
       return slice(object, bound(property.start), bound(property.stop), bound(property.step));
     }
-    case 'BinaryExpression': {
-      const operator = node.operator.value;
-      const left = evaluate(node.left, scope);
-      if (operator === 'and') return isTrue(left) ? evaluate(node.right, scope) : left;
-      if (operator === 'or') return isTrue(left) ? left : evaluate(node.right, scope);
-      return bounded(lookUp(operators, 'operator', operator)(left, evaluate(node.right, scope)));
-    }
+    case 'BinaryExpression':
+      return evaluateBinary(regrouped(node), scope);
     case 'UnaryExpression': {
       const value = evaluate(node.argument, scope);
-      return node.operator.value === 'not' ? !isTrue(value) : operators.get(node.operator.value)!(0, value);
+      return node.operator.value === 'not' ? !isTrue(value) : withSign(node.operator.value, value);
     }
     case 'TestExpression':
       return lookUp(tests, 'test', node.test.value)(evaluate(node.operand, scope)) !== node.negate;
@@ -250,8 +265,43 @@ function evaluate(node: Expression, scope: Scope): unknown {
     case 'TupleLiteral':
       return Tuple.from(node.value, (each) => evaluate(each, scope));
     case 'ObjectLiteral':
-      return new Map(Array.from(node.value, ([key, value]) => [evaluate(key, scope), evaluate(value, scope)]));
+      return new Map(Array.from(node.value, ([key, value]) => [scanned(evaluate(key, scope)), evaluate(value, scope)]));
   }
+}
+
+const comparisons = ['==', '!=', '<', '<=', '>', '>=', 'in', 'not in'];
+
+function evaluateBinary(node: Binary, scope: Scope): unknown {
+  const operator = node.operator.value;
+  if (comparisons.includes(operator)) return evaluateComparison(node, scope).holds;
+  const left = evaluate(node.left, scope);
+  if (operator === 'and') return isTrue(left) ? evaluate(node.right, scope) : left;
+  if (operator === 'or') return isTrue(left) ? left : evaluate(node.right, scope);
+  return bounded(lookUp(operators, 'operator', operator)(left, evaluate(node.right, scope)));
+}
+
+/** The left operand, if it is one of the operations `names` and has no parentheses of its own. */
+function precedingOperation({ left, operator }: Binary, names: readonly string[]): Binary | undefined {
+  if (left.type !== 'BinaryExpression' || left.operator.depth !== operator.depth) return undefined;
+  return names.includes(left.operator.value) ? left : undefined;
+}
+
+/** `a < b < c` means `a < b and b < c`, but the library parses it as `(a < b) < c`. */
+function evaluateComparison(node: Binary, scope: Scope): { holds: unknown; last: unknown } {
+  const preceding = precedingOperation(node, comparisons);
+  const before = preceding ? evaluateComparison(preceding, scope) : { holds: true, last: evaluate(node.left, scope) };
+  if (!before.holds) return before;
+  const last = evaluate(node.right, scope);
+  return { holds: operators.get(node.operator.value)!(before.last, last), last };
+}
+
+/** `a + b ~ c` means `a + (b ~ c)`, but the library parses it as `(a + b) ~ c`. */
+function regrouped(node: Binary): Binary {
+  const preceding = node.operator.value === '~' && precedingOperation(node, ['+', '-', '~']);
+  if (!preceding) return node;
+  countStep();
+  const left = regrouped(preceding);
+  return left.operator.value === '~' ? node : { ...left, right: { ...node, left: left.right } };
 }
 
 /** Returns `value`, and throws if it is a string or a list that is too long. */
@@ -271,13 +321,14 @@ function call({ callee, args }: Call, scope: Scope, caller?: Callable): unknown 
     );
   }
   const [positional, keywords] = argumentsOf(args, scope);
-  return bounded((target as Callable)(positional, caller ? new Map(keywords).set('caller', caller) : keywords));
+  const result = (target as Callable)(positional, caller ? new Map(keywords).set('caller', caller) : keywords);
+  return bounded(scanned(result));
 }
 
-function applyFilter(filter: Identifier | Call, value: unknown, scope: Scope): unknown {
-  const name = filter.type === 'Identifier' ? filter.value : (filter.callee as Identifier).value;
-  const [positional, keywords] = argumentsOf(filter.type === 'Identifier' ? [] : filter.args, scope);
-  return bounded(lookUp(filters, 'filter', name)(value, positional, keywords));
+function applyFilter(node: Identifier | Call, value: unknown, scope: Scope): unknown {
+  const name = node.type === 'Identifier' ? node.value : (node.callee as Identifier).value;
+  const [positional, keywords] = argumentsOf(node.type === 'Identifier' ? [] : node.args, scope);
+  return bounded(filter(name, value, positional, keywords));
 }
 
 function argumentsOf(nodes: readonly Argument[], scope: Scope): [readonly unknown[], Keywords] {

@@ -36,15 +36,17 @@ export function typeOf(value: unknown) {
 
 export const isDict = (value: unknown): value is Dict => typeOf(value) === 'dict';
 export const isNumber = (value: unknown) => ['int', 'float', 'bool'].includes(typeOf(value));
-export const entriesOf = (dict: Dict): [unknown, unknown][] => (dict instanceof Map ? [...dict] : Object.entries(dict));
+export const entriesOf = (dict: Dict): [unknown, unknown][] =>
+  scanned(dict instanceof Map ? [...dict] : Object.entries(dict));
 
 export function valueAt(dict: Dict, key: unknown): unknown {
-  if (dict instanceof Map) return dict.get(key);
-  return typeof key === 'string' && Object.hasOwn(dict, key) ? dict[key] : undefined;
+  if (dict instanceof Map) return dict.get(scanned(key));
+  return typeof key === 'string' && Object.hasOwn(dict, scanned(key)) ? dict[key] : undefined;
 }
 
 /** Templates are untrusted, so the work and the values of a rendering are limited. */
 const maxSteps = 10_000_000;
+const elementsPerStep = 32;
 const maxTextLength = 1 << 25;
 /** The limit of `range` in Jinja's sandbox. */
 export const maxListLength = 100_000;
@@ -59,8 +61,15 @@ export function withStepLimit(render: () => string): string {
   }
 }
 
-export function countStep(): void {
-  if (--stepsLeft < 0) throw new RangeError(`it takes more than ${maxSteps} steps`);
+export function countStep(steps = 1): void {
+  stepsLeft -= steps;
+  if (stepsLeft < 0) throw new RangeError(`it takes more than ${maxSteps} steps`);
+}
+
+/** Counts the steps of one pass over a text or a list, and returns it. */
+export function scanned<Value>(value: Value): Value {
+  if (typeof value === 'string' || Array.isArray(value)) countStep(value.length / elementsPerStep);
+  return value;
 }
 
 export function checkLength(length: number, kind: 'str' | 'list'): void {
@@ -87,6 +96,7 @@ export function isTrue(value: unknown): boolean {
 
 /** Like `list(value)`. */
 export function itemsOf(value: unknown): readonly unknown[] {
+  scanned(value);
   if (Array.isArray(value)) return value;
   if (value === undefined) return [];
   if (typeof value === 'string') return Array.from(value);
@@ -95,9 +105,9 @@ export function itemsOf(value: unknown): readonly unknown[] {
 }
 
 export function equals(a: unknown, b: unknown): boolean {
-  if (a === b) return true;
-  if (typeof a === 'string' || typeof b === 'string') return false;
   countStep();
+  if (typeof a === 'string') return typeof b === 'string' && a.length === b.length && scanned(a) === b;
+  if (a === b) return true;
   if (isNumber(a) && isNumber(b)) return compare(a, b) === 0;
   if (typeOf(a) !== typeOf(b)) return false;
   if (Array.isArray(a) && Array.isArray(b)) return a.length === b.length && a.every((each, at) => equals(each, b[at]));
@@ -110,8 +120,10 @@ export function equals(a: unknown, b: unknown): boolean {
 export function compare(a: unknown, b: unknown): number {
   countStep();
   if (isNumber(a) && isNumber(b)) return Number((a as number) > (b as number)) - Number((a as number) < (b as number));
-  if (typeof a === 'string' && typeof b === 'string') return Buffer.compare(Buffer.from(a), Buffer.from(b));
-  if (!Array.isArray(a) || !Array.isArray(b)) throw new TypeError(`cannot order ${typeOf(a)} and ${typeOf(b)}`);
+  if (typeof a === 'string' && typeof b === 'string')
+    return Buffer.compare(Buffer.from(scanned(a)), Buffer.from(scanned(b)));
+  if (!Array.isArray(a) || !Array.isArray(b) || typeOf(a) !== typeOf(b))
+    throw new TypeError(`cannot order ${typeOf(a)} and ${typeOf(b)}`);
   const at = a.findIndex((each, index) => index < b.length && !equals(each, b[index]));
   return at < 0 ? a.length - b.length : compare(a[at], b[at]);
 }
@@ -120,7 +132,7 @@ export function compare(a: unknown, b: unknown): number {
 export function contains(container: unknown, item: unknown): boolean {
   const isHashable = !isDict(item) && typeOf(item) !== 'list';
   if (isDict(container) && isHashable) return valueAt(container, item) !== undefined;
-  if (typeof container === 'string' && typeof item === 'string') return container.includes(item);
+  if (typeof container === 'string' && typeof item === 'string') return scanned(container).includes(item);
   if (Array.isArray(container) || container === undefined) return itemsOf(container).some((each) => equals(each, item));
   throw new TypeError(`cannot search for ${typeOf(item)} in ${typeOf(container)}`);
 }
@@ -131,7 +143,7 @@ export const whiteSpace =
 
 export function strip(text: string, characters = whiteSpace, side?: 'left' | 'right'): string {
   const all = Array.from(characters);
-  const lengthIf = (matches: (character: string) => boolean) => all.find(matches)?.length ?? 0;
+  const lengthIf = (matches: (character: string) => boolean) => scanned(all).find(matches)?.length ?? 0;
   let start = 0;
   let end = text.length;
   for (let length = Number(side !== 'right'); length > 0; start += length)
