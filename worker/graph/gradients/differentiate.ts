@@ -4,7 +4,7 @@ import { inputsOf, type Node, rootOf, type ValueId } from '../graph.ts';
 import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
 import { type GradientRule, unbroadcast } from './rule.ts';
-import { fusedRules, gradientRules, needsUnbroadcast } from './rules.ts';
+import { batchedGather, fusedRules, gradientRules, needsUnbroadcast } from './rules.ts';
 
 /** An op on TensorFlow.js's tape. */
 export interface TapeNode {
@@ -137,7 +137,8 @@ function thunksOf(
     const thunks = ruleThunks(recording, fused.rule, producer, aligned);
     return Object.fromEntries(fused.inputs.map((name, index) => [String(index), thunks[name]]));
   }
-  const override = gradientRules[step.op.kernelName];
+  const isBatchedGather = step.op.kernelName === 'GatherV2' && Boolean(producer?.attrs['batchDims']);
+  const override = isBatchedGather ? batchedGather : gradientRules[step.op.kernelName];
   if (override !== undefined && dy !== undefined && producer !== undefined)
     return ruleThunks(recording, override, producer, dy);
   if (step.op.gradient === undefined) throw noGradient(recording, step, '');

@@ -95,6 +95,27 @@ const cases: Readonly<Record<string, Case>> = {
     op: (weight) => tf.stridedSlice(weight, [0, 0, 3], [2, 3, -5], [1, 1, -1]),
     reference: (weight) => tf.reverse(weight, -1),
   },
+  ...Object.fromEntries(
+    [
+      [1, 1],
+      [1, 3],
+      [2, 2],
+      [2, 3],
+      [-1, 2],
+      [2, -1],
+    ].map(([batchDims, axis]): [string, Case] => {
+      const leading = batchDims === 1 ? [2] : [2, 3];
+      const places = Array.from({ length: 3 * tf.util.sizeFromShape(leading) }, (_, at) => (at * at) % 3);
+      const chosen = () => tf.tensor(places, [...leading, 3], 'int32');
+      const op: Body = (weight) => tf.gather(weight, chosen(), axis, batchDims);
+      // The forward kernel has its own test. Here it says which element each output is.
+      const reference: Body = (weight) => {
+        const ids = op(tf.reshape(tf.range(0, weight.size), weight.shape), weight);
+        return tf.reshape(tf.gather(tf.reshape(weight, [-1]), [...ids.dataSync()]), ids.shape);
+      };
+      return [`gather along axis ${axis} with batchDims ${batchDims}`, { shape: [3, 4, 5], op, reference }];
+    }),
+  ),
   gatherND: {
     shape: [3, 4],
     op: (weight) => tf.gatherND(weight, indices()),

@@ -104,6 +104,26 @@ const topK: GradientRule = ({ dy, inputShape, output }) => ({
   },
 });
 
+/** Of a gather with `batchDims`. TensorFlow.js supports only one such axis, and uses several ops per sample. */
+export const batchedGather: GradientRule = ({ dy, input, inputShape, attrs }) => ({
+  x: () => {
+    const shape = inputShape('x');
+    const indices = input('indices');
+    const [axis = 0] = tf.util.parseAxisParam(attrs['axis'] as number, shape);
+    const { batchSize, outerSize, dimSize, sliceSize } = tf.backend_util.segment_util.collectGatherOpShapeInfo(
+      { dataId: {}, dtype: 'float32', shape },
+      indices,
+      axis,
+      attrs['batchDims'] as number,
+    );
+    const firsts = tf.reshape(tf.range(0, batchSize * dimSize, dimSize, 'int32'), [batchSize, 1]);
+    const rowIndices = tf.reshape(tf.add(tf.reshape(indices, [batchSize, -1]), firsts), [-1]);
+    const rows = tf.transpose(tf.reshape(dy, [batchSize, outerSize, -1, sliceSize]), [0, 2, 1, 3]);
+    const sums = tf.unsortedSegmentSum(tf.reshape(rows, [indices.size, -1]), rowIndices as never, batchSize * dimSize);
+    return tf.reshape(tf.transpose(tf.reshape(sums, [batchSize, dimSize, outerSize, sliceSize]), [0, 2, 1, 3]), shape);
+  },
+});
+
 const diagonal: GradientRule = ({ dy, inputShape }) => ({
   x: () => {
     const length = Math.sqrt(dy.size);
