@@ -144,8 +144,8 @@ function crossFieldProblems(config: WorkerConfig): string[] {
   } else if (config.peers.length !== workers) {
     problems.push(`peers: ${config.peers.length} addresses for ${workers} workers`);
   }
-  const seen = new Set<string>();
-  const duplicate = config.peers.find((address) => seen.size === seen.add(address).size);
+  const byAddress = Map.groupBy(config.peers, (address) => address);
+  const duplicate = config.peers.find((address) => byAddress.get(address)!.length > 1);
   if (duplicate !== undefined) {
     problems.push(`peers: ${duplicate} is the address of several workers; an address pattern must contain {worker}`);
   }

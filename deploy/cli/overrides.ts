@@ -37,7 +37,10 @@ function fieldOf({ path }: Pick<Override, 'path'>): string {
 /** Whether `field` is within the override's value, or within an object that its path has added to `original`. */
 export function isSetBy({ path }: Override, field: string, original: unknown): boolean {
   let found = original;
-  const added = path.findIndex((key) => (found = (found as Record<string, unknown> | null)?.[key]) === undefined);
+  const added = path.findIndex((key) => {
+    found = (found as Record<string, unknown> | null)?.[key];
+    return found === undefined;
+  });
   const root = fieldOf({ path: added < 0 ? path : path.slice(0, added + 1) });
   return field === root || field.startsWith(`${root}.`) || field.startsWith(`${root}[`);
 }

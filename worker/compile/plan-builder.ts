@@ -37,9 +37,14 @@ export interface Traces {
   evaluation: EvaluationGraph | undefined;
   /** Those of the training graph. See `layerSignatures`. */
   signatures: readonly string[];
-  /** The graphs that are derived from these, by a description of how. Undefined if that way does not apply. */
-  derived: Map<string, Graph | undefined>;
+  /** The graphs that are derived from each graph, by the JSON of a `Derivation`. Undefined if that does not apply. */
+  derived: Map<Graph, Map<string, Graph | undefined>>;
 }
+
+type Derivation =
+  | { kind: 'microBatch'; microBatches: number }
+  | { kind: 'folded'; periods: number }
+  | { kind: 'step'; lossChunks: number; accumulates: boolean };
 
 export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
 
@@ -109,7 +114,7 @@ export class PlanBuilder {
   orderEvaluation(strategy: Strategy, { gathers }: OrderedStep, periods?: number): OrderedEvaluation | undefined {
     const { evaluation } = this.traces;
     if (evaluation === undefined) return undefined;
-    const graph = this.#folded('evaluation', evaluation.graph, periods)!;
+    const graph = this.#folded(evaluation.graph, periods)!;
     return orderEvaluation({ ...evaluation, graph }, this.target, evaluationChunks(strategy), gathers);
   }
 
@@ -128,47 +133,54 @@ export class PlanBuilder {
   /** Whether both the step and validation can be built with so many periods. */
   canFold(periods: number): boolean {
     const { training, evaluation } = this.traces;
-    if (this.#folded('1 micro-batches', training.graph, periods) === undefined) return false;
-    return evaluation === undefined || this.#folded('evaluation', evaluation.graph, periods) !== undefined;
+    const graphs = evaluation === undefined ? [training.graph] : [training.graph, evaluation.graph];
+    return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
   }
 
   /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
   async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
     const traced = await this.#microBatchGraph(microBatches);
-    const name = `${microBatches} micro-batches`;
-    const folded = traced && this.#folded(name, traced, periods);
+    const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
     // A sharded step accumulates its gradients in their shards.
     const accumulates =
       sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
-    return this.#derive(`${name}, ${periods} periods, ${lossChunks} chunks, accumulates ${accumulates}`, () => {
+    return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
       const averaged = microBatches === 1 ? folded : withMicroBatchAccumulation(folded, microBatches);
       return chunkLoss(accumulates ? withGradientAccumulation(averaged) : averaged, lossChunks);
     });
   }
 
   async #microBatchGraph(microBatches: number): Promise<Graph | undefined> {
-    const { training, derived } = this.traces;
-    if (microBatches === 1) return training.graph;
-    const key = `${microBatches} micro-batches`;
+    const { graph } = this.traces.training;
+    if (microBatches === 1) return graph;
+    const derived = this.#derivedFrom(graph);
+    const key = JSON.stringify({ kind: 'microBatch', microBatches } satisfies Derivation);
     if (!derived.has(key)) {
       const resized = withBatchSize(this.request, this.request.batchSize / microBatches);
       const micro = await captureTraining(resized).catch(ignoreFixedBatchSize);
-      const scales = micro !== undefined && scalesWithBatch(training.graph, micro.graph, microBatches);
-      derived.set(key, scales ? { ...micro.graph, repeats: training.graph.repeats } : undefined);
+      const scales = micro !== undefined && scalesWithBatch(graph, micro.graph, microBatches);
+      derived.set(key, scales ? { ...micro.graph, repeats: graph.repeats } : undefined);
     }
     return derived.get(key);
   }
 
-  #folded(name: string, graph: Graph, periods: number | undefined): Graph | undefined {
+  #folded(graph: Graph, periods: number | undefined): Graph | undefined {
     if (periods === undefined) return graph;
-    return this.#derive(`${name}, ${periods} periods`, () => graph.repeats && foldRepeats(graph, periods));
+    return this.#derive(graph, { kind: 'folded', periods }, () => graph.repeats && foldRepeats(graph, periods));
   }
 
-  #derive(key: string, derive: () => Graph | undefined): Graph | undefined {
-    const { derived } = this.traces;
+  #derive(source: Graph, derivation: Derivation, derive: () => Graph | undefined): Graph | undefined {
+    const derived = this.#derivedFrom(source);
+    const key = JSON.stringify(derivation);
     if (!derived.has(key)) derived.set(key, derive());
     return derived.get(key);
+  }
+
+  #derivedFrom(source: Graph): Map<string, Graph | undefined> {
+    const { derived } = this.traces;
+    if (!derived.has(source)) derived.set(source, new Map());
+    return derived.get(source)!;
   }
 }
 

@@ -32,7 +32,8 @@ export function randomSplit<const Lengths extends readonly number[]>(
   const order = permutation(dataset.numSamples, seed);
   let end = 0;
   const subsets = countsOf(lengths, dataset.numSamples).map((numSamples): IndexedDataset => {
-    const indices = order.subarray(end, (end += numSamples));
+    const indices = order.subarray(end, end + numSamples);
+    end += numSamples;
     const getItem: IndexedDataset['getItem'] = (index, random) =>
       'getItem' in dataset ? dataset.getItem(indices[index]!, random) : gather(dataset, [indices[index]!]);
     originalIndices.set(getItem, indices);

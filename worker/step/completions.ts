@@ -77,7 +77,9 @@ export class Completions {
           const next = predict(batch.map((each) => (each.hasEnded ? undefined : [...each.context, ...each.added])));
           for (const [row, sequence] of batch.entries()) {
             const token = next[row];
-            if (token !== undefined) sequence.hasEnded = isEnd(token) || sequence.added.push(token) >= maxNewTokens;
+            if (token === undefined) continue;
+            if (!isEnd(token)) sequence.added.push(token);
+            sequence.hasEnded = isEnd(token) || sequence.added.length >= maxNewTokens;
           }
         }
       }

@@ -187,9 +187,8 @@ export class Store {
     if (old !== undefined) this.#forget(old);
     if (type === 'DELETED') this.#objects.get(resource)?.delete(key);
     else {
-      let objects = this.#objects.get(resource);
-      if (objects === undefined) this.#objects.set(resource, (objects = new Map()));
-      objects.set(key, object);
+      const objects = this.#objects.get(resource) ?? new Map();
+      this.#objects.set(resource, objects.set(key, object));
       this.#remember(resource, object);
     }
     this.#append(event);

@@ -93,7 +93,8 @@ export class ShardedDataset implements SampleSource {
       const index = this.#layout.start(address.block) + address.offset;
       batch.indices.push(index);
       batch.positions.push(address.position ?? index);
-      if (batch.raw.push(reading) < batchSize) continue;
+      batch.raw.push(reading);
+      if (batch.raw.length < batchSize) continue;
       yield batch;
       batch = { indices: [], positions: [], raw: [] };
     }

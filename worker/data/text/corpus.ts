@@ -211,7 +211,8 @@ async function tokenize(
   // A row that cannot be read is charged after those before it have been encoded, so that errors come in file order.
   const unreadable: SkippedSample[] = [];
   const skipLater = (row: SkippedSample) => {
-    if (unreadable.push(row) > rowsPerRequest) unreadable.splice(0).forEach(skip);
+    unreadable.push(row);
+    if (unreadable.length > rowsPerRequest) unreadable.splice(0).forEach(skip);
   };
   type Queued = Row & { after: SkippedSample[] };
   const pending: { rows: Queued[]; format: TextFormat; result: Promise<EncodeResult> }[] = [];
@@ -262,7 +263,8 @@ async function tokenize(
       });
       for (const tokens of encoded) checksum = crc32(tokens, crc32(String(tokens.length), checksum));
       append(joined(encoded, ArrayBuffer), Uint32Array.from(index));
-      progress((done += rows.length));
+      done += rows.length;
+      progress(done);
     }
   };
 
@@ -293,7 +295,8 @@ async function tokenize(
         }
         if (detected !== format || batch.length >= rowsPerRequest || batchBytes >= minCachedBytes) {
           await flush(maxPending - 1);
-          formats.add((format = detected!));
+          format = detected!;
+          formats.add(format);
           batchBytes = 0;
         }
         isFirst = false;

@@ -160,11 +160,13 @@ export class Encoder {
   #idsOf(piece: string): number[] {
     let ids = this.#pieces.get(piece);
     if (ids !== undefined) return ids;
-    if ((this.#cachedLength += piece.length) > maxCachedLength) {
+    this.#cachedLength += piece.length;
+    if (this.#cachedLength > maxCachedLength) {
       this.#pieces.clear();
       this.#cachedLength = 0;
     }
-    this.#pieces.set(piece, (ids = this.#embedded(this.#tokenizer.encode(piece, { addSpecialTokens: false }))));
+    ids = this.#embedded(this.#tokenizer.encode(piece, { addSpecialTokens: false }));
+    this.#pieces.set(piece, ids);
     return ids;
   }
 

@@ -217,8 +217,8 @@ function macroOf(parameters: readonly (Identifier | Keyword)[], body: readonly S
     for (const [at, parameter] of parameters.entries()) {
       const name = parameter.type === 'Identifier' ? parameter.value : parameter.key.value;
       let value = at < positional.length ? positional[at] : keywords.get(name);
-      // A keyword that names a parameter is removed from `kwargs`.
-      const isGiven = at < positional.length || kwargs.delete(name);
+      const isGiven = at < positional.length || keywords.has(name);
+      if (at >= positional.length) kwargs.delete(name);
       if (!isGiven && parameter.type !== 'Identifier') value = evaluate(parameter.value, scope);
       scope.variables.set(name, value);
     }

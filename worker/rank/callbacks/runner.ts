@@ -40,7 +40,8 @@ export class CallbackRunner {
 
   report(report: MetricsReport): void {
     if (this.#state === 'ended') return;
-    if (this.#waiting.push(report) > maxWaitingReports) {
+    this.#waiting.push(report);
+    if (this.#waiting.length > maxWaitingReports) {
       const oldestStep = this.#waiting.findIndex(({ kind }) => kind === 'step');
       this.#waiting.splice(Math.max(0, oldestStep), 1);
       this.#warn(`the callbacks are ${maxWaitingReports} reports behind, so they miss steps; make onMetrics faster`);

@@ -38,7 +38,8 @@ export async function* readLog(
       for await (const line of reader.added()) {
         if (!wanted(line)) continue;
         if (tail === undefined) yield shown(line);
-        else if (tail.push(line) > (query.tailLines ?? 0)) tail.shift();
+        else tail.push(line);
+        if (tail !== undefined && tail.length > (query.tailLines ?? 0)) tail.shift();
       }
       if (tail !== undefined) for (const line of tail) yield shown(line);
       tail = undefined;
