@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
+import { planJob } from './plan.ts';
 import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const second = 1000;
@@ -26,6 +27,20 @@ describe('planJob', () => {
       summary: '0/2',
     });
     assert.equal(cluster.status.selector, 'hayate.dev/job=vgg');
+  });
+
+  it('tells the workers if all pods share one volume', () => {
+    const sharesStorage = (hasSharedVolume: boolean) => {
+      const cluster = new SimulatedCluster();
+      cluster.reconcileOnce();
+      const { actions } = planJob(cluster.observe()!, { workerImage: 'worker', hasSharedVolume });
+      const [pod] = actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
+      const parsed = parseWorkerConfig(
+        pod?.spec.containers[0]?.env?.find(({ name }) => name === configVariable)?.value,
+      );
+      return parsed.ok && parsed.config.pod?.hasSharedStorage;
+    };
+    assert.deepEqual([sharesStorage(false), sharesStorage(true)], [false, true]);
   });
 
   it('uses the singular for one worker', () => {

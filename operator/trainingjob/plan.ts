@@ -32,7 +32,8 @@ import { withGoodput, workerWarningEvents } from './status/status.ts';
  * pods are created, and its end before they are deleted. An operator crash between two writes therefore loses no
  * failure cause, restart count or attempt number.
  */
-export function planJob(observed: Observed, settings: PlanSettings): Plan {
+export function planJob(given: Observed, settings: PlanSettings): Plan {
+  const observed = { ...given, job: given.job && { ...given.job, hasSharedVolume: settings.hasSharedVolume } };
   return withoutStaleStandbyPods(observed, withOutcomeFinalizer(observed, planSpec(observed, settings)));
 }
 

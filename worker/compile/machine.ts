@@ -1,3 +1,4 @@
+import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import type { Link } from '../communication/schedule/cost.ts';
 import type { EngineSettings } from '../engine/engine.ts';
@@ -16,7 +17,7 @@ export interface Machine extends Required<PodRanks> {
   deviceBytes: number;
   /** Of a pod, or infinity. */
   hostBytes: number;
-  /** Whether all pods can write to the checkpoint directory. */
+  /** Whether the planner may rely on all pods writing to the checkpoint directory. */
   hasSharedStorage: boolean;
   speeds: Speeds;
   link: Record<keyof Link, number>;
@@ -48,6 +49,8 @@ export interface MachineOptions extends MemoryOptions {
   /** Replaces figures of the link. */
   link?: LinkOverrides | undefined;
   pod?: PodResources | undefined;
+  /** See `memory.sharding`. Defaults to `Auto`. */
+  sharding?: ShardingKind | 'Auto' | undefined;
 }
 
 /** Ordinary Ethernet. */
@@ -84,7 +87,8 @@ export function machineOf(
     deviceBytes: options.budgetBytes ?? Infinity,
     // Nodes with GPUs have at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
-    hasSharedStorage,
+    // If the user chose `Full`, the operator and the workers check the storage.
+    hasSharedStorage: hasSharedStorage || options.sharding === 'Full',
     // A CPU request is a minimum, so a rank with less than one core usually still gets one.
     speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),
     link: {

@@ -189,6 +189,7 @@ describe('Planner', function () {
     const budgetBytes = await smallestBytes({ sharding: 'Full' });
     const pod = { hasSharedStorage: false };
     await assert.rejects(plan({ budgetBytes, pod }), /fits only with memory\.sharding: Full, .* ReadWriteMany/);
+    assert.equal((await plan({ budgetBytes, pod, sharding: 'Full' })).sharding.kind, 'Full');
     assert.equal(
       (await plan({ budgetBytes, pod, ranks: { worldSize, ranksPerPod: worldSize } })).sharding.kind,
       'Full',

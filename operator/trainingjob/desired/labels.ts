@@ -18,6 +18,8 @@ export interface Job {
   maxReplicas?: number;
   /** Stands in for an unset `spec.memory.budget`. See `withLoweredBudget`. */
   loweredBudget?: string;
+  /** See `PlanSettings.hasSharedVolume`. */
+  hasSharedVolume?: boolean | undefined;
 }
 
 export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate' } as const;

@@ -139,7 +139,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     },
     memory: { ...memory, budget: memory.budget ?? job.loweredBudget },
     checkpoint,
-    pod: podResourcesOf(job.spec),
+    pod: { ...podResourcesOf(job.spec), ...(job.hasSharedVolume && { hasSharedStorage: true }) },
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
     // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
     startupSeconds: 2 * limits.startupSeconds,
