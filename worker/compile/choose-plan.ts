@@ -76,6 +76,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
 
 /** A plan that fragmentation keeps out of its pool counts as this much above its limit. */
 const fragmentedExcess = 1.02;
+const maxOverestimate = 1.25;
 
 async function searchAndCompile(
   planner: Planner,
@@ -86,11 +87,12 @@ async function searchAndCompile(
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
-  // An estimate that exceeds only the budget may be too high. But autotuning a step that exceeds the whole GPU could
-  // itself run out of memory.
+  // An estimate that exceeds the budget a little may be too high, so its plan is compiled. But that takes minutes, and
+  // autotuning a step that exceeds the whole GPU could itself run out of memory.
   const estimated = await search.choose(budgetBytes);
-  const wholeDevice = { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) };
-  if (!canRun(estimated, wholeDevice)) throw await refusal(estimated, true);
+  const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
+  const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });
+  if (!isWorthCompiling) throw await refusal(estimated, true);
 
   const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
   const poolBytes = request.reservePool?.(estimatedBytes);

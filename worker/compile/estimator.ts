@@ -8,7 +8,7 @@ import type { Strategy } from './budget/strategy.ts';
 import { stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { stateInitializers } from './initial-state.ts';
 import { secondsOfKernels } from './machine.ts';
-import { evaluationChunks, type PlanBuilder } from './plan-builder.ts';
+import type { PlanBuilder } from './plan-builder.ts';
 import { type OrderedStep, plannedSharding } from './plan-step.ts';
 import { estimatedBytes } from './plan-target.ts';
 import { withWholeFeeds } from './rewrites/micro-batches.ts';
@@ -117,7 +117,7 @@ export class Estimator {
     const peaks =
       periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, shareOfDepth * strategy.forwardSegments);
     peaks.set('step', plan.peak.bytes);
-    peaks.set('validation', plan.baseBytes + this.#validationBytesOf(strategy, step, periods));
+    peaks.set('validation', plan.baseBytes + (await this.#validationBytesOf(strategy, step, periods)));
     const planned = { ...step, graph: withWholeFeeds(graph, strategy.microBatches), device: machine.device };
     const countsAhead = traces.training.countGraph !== undefined;
     return {
@@ -131,11 +131,11 @@ export class Estimator {
   }
 
   /** The bytes that validation needs besides the resident ones. Many strategies validate alike. */
-  #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): number {
+  async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
-    const key = JSON.stringify([periods, evaluationChunks(strategy), gathering]);
+    const key = JSON.stringify([periods, strategy.microBatches, strategy.lossChunks, gathering]);
     if (!this.#validationBytes.has(key)) {
-      const ordered = this.#builder.orderEvaluation(strategy, step, periods);
+      const ordered = await this.#builder.orderEvaluation(strategy, step, periods);
       this.#validationBytes.set(key, ordered?.plan(step.graph, estimatedBytes(this.#builder.target)).extraBytes ?? 0);
     }
     return this.#validationBytes.get(key)!;

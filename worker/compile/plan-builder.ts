@@ -8,11 +8,11 @@ import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
-import { maxParts, type SearchOptions } from './budget/search-space.ts';
+import type { SearchOptions } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { Machine, MachineOptions } from './machine.ts';
 import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
-import { type OrderedEvaluation, orderEvaluation } from './plan-evaluation.ts';
+import { type OrderedEvaluation, orderEvaluation, traceEvaluation } from './plan-evaluation.ts';
 import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
@@ -70,7 +70,7 @@ export class PlanBuilder {
     const step = await this.orderStep(strategy);
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { compiler, bytesOf } = this.target;
-    const ordered = this.orderEvaluation(strategy, step);
+    const ordered = await this.orderEvaluation(strategy, step);
     this.request.onCompile?.(step.sharding);
     const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
 
@@ -110,12 +110,20 @@ export class PlanBuilder {
       : eagerStep(graph, optimizer, options);
   }
 
-  /** Undefined if the program has no validation. */
-  orderEvaluation(strategy: Strategy, { gathers }: OrderedStep, periods?: number): OrderedEvaluation | undefined {
-    const { evaluation } = this.traces;
+  /** Validation takes one micro-batch at a time. Undefined if the program has none. */
+  async orderEvaluation(
+    { microBatches, lossChunks }: Strategy,
+    { gathers }: OrderedStep,
+    periods?: number,
+  ): Promise<OrderedEvaluation | undefined> {
+    const { evaluation, training } = this.traces;
     if (evaluation === undefined) return undefined;
-    const graph = this.#folded(evaluation.graph, periods)!;
-    return orderEvaluation({ ...evaluation, graph }, this.target, evaluationChunks(strategy), gathers);
+    const micro = await this.#ofMicroBatch(evaluation.graph, microBatches, async (request) => {
+      const { graph } = await traceEvaluation(request, training.graph, this.target);
+      return graph;
+    });
+    const graph = this.#folded(micro ?? evaluation.graph, periods)!;
+    return orderEvaluation({ ...evaluation, graph }, this.target, lossChunks, gathers);
   }
 
   modelUpdate({ graph, buckets, secondsOf, sharding }: OrderedStep, plan: Plan): ModelledUpdate {
@@ -139,7 +147,11 @@ export class PlanBuilder {
 
   /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
   async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
-    const traced = await this.#microBatchGraph(microBatches);
+    const whole = this.traces.training.graph;
+    const traced = await this.#ofMicroBatch(whole, microBatches, async (request) => {
+      const { graph } = await captureTraining(request);
+      return scalesWithBatch(whole, graph, microBatches) ? { ...graph, repeats: whole.repeats } : undefined;
+    });
     const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
     // A sharded step accumulates its gradients in their shards.
@@ -151,16 +163,18 @@ export class PlanBuilder {
     });
   }
 
-  async #microBatchGraph(microBatches: number): Promise<Graph | undefined> {
-    const { graph } = this.traces.training;
-    if (microBatches === 1) return graph;
-    const derived = this.#derivedFrom(graph);
+  /** Undefined if the program has its batch size written into it. */
+  async #ofMicroBatch(
+    whole: Graph,
+    microBatches: number,
+    trace: (request: PlanRequest) => Promise<Graph | undefined>,
+  ): Promise<Graph | undefined> {
+    if (microBatches === 1) return whole;
+    const derived = this.#derivedFrom(whole);
     const key = JSON.stringify({ kind: 'microBatch', microBatches } satisfies Derivation);
     if (!derived.has(key)) {
       const resized = withBatchSize(this.request, this.request.batchSize / microBatches);
-      const micro = await captureTraining(resized).catch(ignoreFixedBatchSize);
-      const scales = micro !== undefined && scalesWithBatch(graph, micro.graph, microBatches);
-      derived.set(key, scales ? { ...micro.graph, repeats: graph.repeats } : undefined);
+      derived.set(key, await trace(resized).catch(ignoreFixedBatchSize));
     }
     return derived.get(key);
   }
@@ -182,11 +196,6 @@ export class PlanBuilder {
     if (!derived.has(source)) derived.set(source, new Map());
     return derived.get(source)!;
   }
-}
-
-/** Validation has no micro-batches, so it needs more chunks for the same size. */
-export function evaluationChunks({ lossChunks, microBatches }: Strategy): number {
-  return Math.min(maxParts, lossChunks * microBatches);
 }
 
 export function computationsOf(step: Graph, evaluation: Graph | undefined): Computation[] {

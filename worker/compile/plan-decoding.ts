@@ -95,7 +95,8 @@ function fastestShape(
 /** The most rows of logits that validation holds at once, which the memory budget covers. */
 function headRowsOf(training: CompiledTraining): number {
   const { request, validation } = training;
-  return Math.ceil((request.batchSize * trainedLengthOf(training)) / (validation?.evaluation.lossChunks ?? 1));
+  const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };
+  return Math.ceil((batchSize * trainedLengthOf(training)) / lossChunks);
 }
 
 /** Undefined if the model cannot use a cache. */

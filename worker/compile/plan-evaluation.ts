@@ -21,6 +21,8 @@ export interface EvaluationPlan extends EvaluationGraph {
   shared: ReadonlyMap<ValueId, ValueId>;
   /** Peak bytes on top of the memory that training keeps resident. */
   extraBytes: number;
+  /** Samples per pass. */
+  batchSize: number;
   lossChunks: number;
 }
 
@@ -71,6 +73,7 @@ export function orderEvaluation(
       idle: idle && planMemory({ actions: idle }, request).steady,
       shared: new Map([...shared, ...(borrowed ?? [])]),
       extraBytes: peak.bytes - residentBytes,
+      batchSize: captured.values[captured.feeds[0]!.value]!.shape[0]!,
       lossChunks,
     };
   };

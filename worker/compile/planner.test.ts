@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { openEngine } from '../engine/open.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fromConfig } from '../hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
@@ -118,6 +119,34 @@ describe('Planner', function () {
       plan({ budgetBytes: 2 ** 20 }, { ...gpu, memory: { totalBytes: 2 ** 21 } }),
       /; a rank can allocate at most 1\.79 MiB, so use a larger GPU/,
     );
+  });
+
+  it('refuses a budget far below the estimate without compiling', async () => {
+    const onCompile = () => assert.fail('it compiles');
+    await assert.rejects(plan({ budgetBytes: 2 ** 20, onCompile }), /smallest feasible budget is an estimated/);
+  });
+
+  it('validates in micro-batches', async () => {
+    const validated = { ...program, validation: { data: program.data } };
+    const evaluationWith = async (microBatches: number) =>
+      (await plan({ batchSize: 4096, microBatches }, gpu, validated)).validation!.evaluation;
+    const whole = await evaluationWith(1);
+    const split = await evaluationWith(4);
+    assert.equal(split.batchSize, 1024);
+    assert.ok(split.extraBytes < 0.3 * whole.extraBytes);
+  });
+
+  it('estimates the attention of a CPU as XLA compiles it @native', async () => {
+    const config = { model_type: 'llama', num_hidden_layers: 1, hidden_size: 8, intermediate_size: 8, vocab_size: 8 };
+    const model: TrainingProgram['model'] = (tf) =>
+      fromConfig({ ...config, num_attention_heads: 2 }).build(tf, { sequenceLength: 256 });
+    const llama = { ...program, model, loss: 'sparseSoftmaxCrossEntropy' } as const;
+    const engine = await openTestEngine('xla');
+    const alone = { ranks: { worldSize: 1 }, singleRank: true };
+    const compiled = peakBytes(await plan(alone, targetOf(engine), llama));
+    const estimated = peakBytes(await plan(alone, estimatedTarget(engine.compiler!.settings, true), llama));
+    engine.dispose();
+    assert.ok(estimated >= compiled && estimated < 1.25 * compiled, `${estimated} for ${compiled}`);
   });
 
   describe('with a pool', () => {

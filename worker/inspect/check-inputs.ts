@@ -54,7 +54,8 @@ export async function checkInputs(
     summaries = opened.summaries;
     nonFinite = await opened.findNonFinite(specs, () => performance.now());
     if (training.validation === undefined) return;
-    const batches = opened.validationData(feedSpecs(training.validation.evaluation.graph), context);
+    const { graph, batchSize } = training.validation.evaluation;
+    const batches = opened.validationData(feedSpecs(graph), { ...context, batchSize });
     const { done } = await batches.next();
     await batches.return();
     if (done) throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');

@@ -50,7 +50,7 @@ export class Evaluator {
 
   constructor(options: EvaluatorOptions) {
     this.#options = options;
-    this.#planned = new Map([[options.training.request.batchSize, options.evaluation]]);
+    this.#planned = new Map([[options.evaluation.batchSize, options.evaluation]]);
   }
 
   /** Reads the first validation batch, so that data errors surface before training starts. */
@@ -158,12 +158,11 @@ export class Evaluator {
 
   async #read(): Promise<Pass> {
     const { training, evaluation, context, worldSize } = this.#options;
-    const { seed, batchSize } = training.request;
     const chunks = training.data.validationData(feedSpecs(evaluation.graph), {
       rank: context.rank,
       worldSize,
-      batchSize,
-      seed,
+      batchSize: evaluation.batchSize,
+      seed: training.request.seed,
     });
     return { chunks, next: await chunks.next() };
   }
@@ -187,7 +186,7 @@ export class Evaluator {
     const { request, data } = training;
     const resized = withBatchSize({ ...request, example: data.example }, samples);
     const traced = await traceEvaluation(resized, training.captured, targetOf(request.engine));
-    const lossChunks = Math.ceil((evaluation.lossChunks * samples) / request.batchSize);
+    const lossChunks = Math.ceil((evaluation.lossChunks * samples) / evaluation.batchSize);
     const planned = await compileEvaluation(training, traced, lossChunks);
     this.#planned.set(samples, planned);
     return planned;

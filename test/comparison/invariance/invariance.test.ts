@@ -140,8 +140,12 @@ async function checkRandomBudgets(numRuns: number): Promise<void> {
     const job = { program, samples: 12, updates: 2 };
     const within = (budgetBytes: number) =>
       train({ ...job, worldSize, engine: 'xla', step: { sharding: 'Full', budgetBytes } });
-    const refusal = await within(1).then(() => 'not refused', String);
-    const budgetBytes = parseQuantity(/the smallest feasible budget is (\w+)/.exec(refusal)?.[1])! + slackBytes;
+    const refusalOf = (budgetBytes: number) => within(budgetBytes).then(() => 'not refused', String);
+    const estimatedBytes = parseQuantity(/feasible budget is an estimated (\w+)/.exec(await refusalOf(1))?.[1])!;
+    // Only a budget near the estimate is refused with the compiler's figure.
+    const nearBytes = Math.ceil(0.9 * estimatedBytes);
+    const compiledBytes = parseQuantity(/feasible budget is (\d\w+)/.exec(await refusalOf(nearBytes))?.[1]);
+    const budgetBytes = (compiledBytes ?? nearBytes) + slackBytes;
     const { peakBytes, weights } = await within(budgetBytes);
     assert.ok(peakBytes <= budgetBytes, `${peakBytes} bytes exceed ${budgetBytes}`);
     assertClose(weights, (await train(job)).weights);

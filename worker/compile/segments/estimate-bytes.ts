@@ -99,7 +99,7 @@ export function estimateSegmentBytes(
         read(id, stage);
       }
       for (const id of call.outputs) states.set(id, allocate(tensorBytes(typeOf(id)), stage));
-      if (gpu && isAttention(call))
+      if (isAttention(call))
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
@@ -117,14 +117,14 @@ export function estimateSegmentBytes(
 
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
 
-/** The temporaries of an attention or its gradient on a GPU: cuDNN's workspace, and tensors of all scores. */
-function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget) {
+/** The temporaries of an attention or its gradient: cuDNN's workspace, and tensors of all scores. */
+function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget | undefined) {
   const shapes = mapInputs(call, typeOf) as AttentionShapes;
   const [[batch, queries, heads], [, keys]] = [shapes.q.shape, shapes.k.shape] as [Axes, Axes];
-  const choice = chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
+  const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
   // In float32: the scores and the probabilities, and for the gradient also their gradients.
-  if (choice.kernel === 'plain')
+  if (choice?.kernel !== 'cudnn')
     return { workspace: 0, scores: (isGradient ? 16 : 8) * batch * heads * queries * keys };
   const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
   return {
