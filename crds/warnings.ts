@@ -48,27 +48,19 @@ interface JobSettings {
     algorithm: string;
     quantization?: string | undefined;
     gradientPrecision?: string | undefined;
-    /** Only in a worker's config. */
-    replacedGradientPrecision?: string | undefined;
   };
   device: string;
   pods: number;
 }
 
-/** Describes the settings and environment variables of a job that have no effect. Undefined if there are none. */
-export function ignoredSettings(
-  { communication, device, pods }: JobSettings,
-  variableNames: readonly string[],
-): string | undefined {
+/** Describes the settings of a job that have no effect. Undefined if there are none. */
+export function ignoredSettings({ communication, device, pods }: JobSettings): string | undefined {
   const messages: string[] = [];
   if (device === 'gpu' && communication.algorithm !== 'Auto')
     messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
   if (communication.quantization !== undefined && pods === 1)
     messages.push('communication.quantization has no effect with one pod, whose ranks exchange float32 gradients');
-  const gradientPrecision = communication.replacedGradientPrecision ?? communication.gradientPrecision;
-  if (communication.quantization !== undefined && gradientPrecision === 'BFloat16')
+  if (communication.quantization !== undefined && communication.gradientPrecision === 'BFloat16')
     messages.push('communication.gradientPrecision has no effect beside communication.quantization; remove it');
-  if (variableNames.includes('HAYATE_NCCL_COLLECTIVES'))
-    messages.push("HAYATE_NCCL_COLLECTIVES has no effect, since GPUs always use NCCL's collectives; unset it");
   return messages.join('. ') || undefined;
 }

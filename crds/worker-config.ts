@@ -26,16 +26,11 @@ export const labels = {
 
 const { gradientPrecision } = communication.unwrap().shape;
 
-/**
- * With `quantization`, the operator repeats its value as `gradientPrecision`. A worker of version 0.3 then refuses the
- * job, where it would ignore the new field and train otherwise than asked.
- */
+/** An operator of 0.4 repeats `quantization` as `gradientPrecision`, which then has no effect. */
 const workerCommunication = communication
   .unwrap()
   .extend({
     gradientPrecision: z.enum([...gradientPrecision.unwrap().options, ...quantization.unwrap().options]).optional(),
-    /** The job's own `gradientPrecision`, if `quantization` has replaced it. Rank 0 warns that it has no effect. */
-    replacedGradientPrecision: gradientPrecision,
   })
   .prefault({});
 
@@ -181,7 +176,7 @@ const validations = {
   stoppedEarly: z.string().optional(),
 };
 
-/** Begins the first `initialWeights` message of a poor match. Workers of 0.3 have no field for it. */
+/** Begins the first `initialWeights` message of a poor match. A condition has its status instead. */
 export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */

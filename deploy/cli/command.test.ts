@@ -101,13 +101,6 @@ describe('parseCommand', () => {
     assert.equal(parse('frobnicate').err, "hayate: unknown command 'frobnicate'\nSee 'hayate --help'.\n");
   });
 
-  it('says what to do instead of a removed command', () => {
-    const { result, err } = parse('replay', 'mnist', '--bandwidth', '1Gbit/s');
-    assert.equal(result, 2);
-    assert.match(err, /^hayate: the command 'replay' was removed; hayate plan .*\n$/);
-    assert.match(parse('help', 'runs').err, /^hayate: the command 'runs' was removed; use hayate run --json/);
-  });
-
   function assertUsageError(line: string, message: string): void {
     const args = line.split(' ');
     const err = `hayate: ${message}\nSee 'hayate help ${args[0]}'.\n`;

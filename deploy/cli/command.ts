@@ -278,12 +278,6 @@ export type CommandOf<Name extends keyof Commands> = NamedArgument<Commands[Name
 
 export type ParsedCommand = { [Name in keyof Commands]: { kind: Name } & CommandOf<Name> }[keyof Commands];
 
-/** What to do instead of each command that 0.2 had. */
-const removedCommands = new Map([
-  ['replay', 'hayate plan --world-size <n> --bandwidth <rate> predicts the step time on another network'],
-  ['runs', `use hayate run --json to record results; each run's reports and logs are in ${defaultDirectory}/runs`],
-]);
-
 /**
  * Parses the arguments after `hayate`.
  * @returns the command to run, or the exit status after printing help (0), the version (0) or a usage error (2)
@@ -306,11 +300,6 @@ export function parseCommand(
     .exitOverride();
   const commands = defineCommands(program);
   const [first = 'help', topic = 'help'] = args;
-  const name = first === 'help' ? topic : first;
-  if (removedCommands.has(name)) {
-    terminal.writeError(`hayate: the command '${name}' was removed; ${removedCommands.get(name)}\n`);
-    return 2;
-  }
   // Commander suggests a command for `hayate strat`, but not for `hayate help strat`.
   const topicArgs = Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
   const helpArgs = topic === 'help' ? ['--help'] : topicArgs;

@@ -88,11 +88,7 @@ function clusterWarnings({ name, namespace, object }: Manifest): string[] {
 
 function settingsWithoutEffect({ object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
-  const variables = spec.workers.template?.spec?.containers?.flatMap(({ env = [] }) => env) ?? [];
-  const message = ignoredSettings(
-    { ...spec, device: deviceOf(spec.workers), pods: spec.workers.replicas },
-    variables.map(({ name }) => name),
-  );
+  const message = ignoredSettings({ ...spec, device: deviceOf(spec.workers), pods: spec.workers.replicas });
   return message === undefined ? [] : [message];
 }
 

@@ -16,7 +16,6 @@ import {
   type ReportedValidation,
   startupPhases,
   type WorkerReport,
-  weightMismatchPrefix,
 } from '@hayate/crds/worker-config.ts';
 import type { NetworkPolicy, Node, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
@@ -179,7 +178,7 @@ function reported(report: WorkerReport): Reported {
     attempt: job.attempt,
     overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
-    isPoorMatch: report.isPoorMatch ?? report.initialWeights?.[0]?.startsWith(weightMismatchPrefix) === true,
+    isPoorMatch: report.isPoorMatch === true,
     ...(report.data && { data: report.data }),
     straggler: report.straggler,
     warnings: report.warnings ?? [],

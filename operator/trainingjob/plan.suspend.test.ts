@@ -242,7 +242,7 @@ describe('planJob: progress', () => {
       'only 1 of the 4 weights of the model come from a.safetensors',
       'randomly initialized: dense/kernel',
     ];
-    cluster.report = { ...report(1), initialWeights: [`WARNING: ${messages[0]}`, `${messages[1]}`] };
+    cluster.report = { ...report(1), initialWeights: [`WARNING: ${messages[0]}`, `${messages[1]}`], isPoorMatch: true };
     cluster.reconcile();
     cluster.terminate('vgg-w0-a1', 137);
     cluster.report = report(2);
@@ -251,13 +251,6 @@ describe('planJob: progress', () => {
     assert.equal(found?.status, 'False');
     assert.equal(found?.message, messages.join('; '));
     assert.deepEqual(cluster.events, ['Started', 'Running', 'InitialWeightsMismatch', 'Restarting', 'Started']);
-  });
-
-  it('takes a poor match from the field of the report, whatever its text says', () => {
-    const cluster = runningCluster();
-    cluster.report = { ...report(1), initialWeights: ['only 1 of the 4 weights'], isPoorMatch: true };
-    cluster.reconcile();
-    assert.equal(cluster.status.conditions?.find(({ type }) => type === 'InitialWeightsMatched')?.status, 'False');
   });
 
   it('reports matching initial weights without an event', () => {

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { createHash } from 'node:crypto';
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
@@ -9,20 +8,6 @@ import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine
 import { engineEnvOf } from './engine-env.ts';
 import { complete, programNamed } from './outcomes.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
-
-/** Blanks `dataStreams` in the header of a checkpoint, which 0.3 did not write, and renews the header's checksum. */
-function downgrade(file: string): void {
-  const bytes = readFileSync(file);
-  const original = bytes.toString('latin1', 0, 8 + Number(bytes.readBigUInt64LE()));
-  const [field] = /,\\"dataStreams\\":\d+/.exec(original)!;
-  const [checksum] = /[0-9a-f]{64}/.exec(original)!;
-  const header = original.replace(field, ' '.repeat(field.length));
-  const renewed = createHash('sha256')
-    .update(header.replace(checksum, '0'.repeat(64)), 'latin1')
-    .digest('hex');
-  bytes.write(header.replace(checksum, renewed), 'latin1');
-  writeFileSync(file, bytes);
-}
 
 describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function () {
   this.timeout(1_800_000);
@@ -75,15 +60,6 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
 
   it('sees every sample of a WebDataset once, in the same step as on one rank @e2e', async () => {
     assertOneVisitEach(await resizeAndCompare(await visitsInShards(), 1));
-  });
-
-  it('sees every sample of a WebDataset once after a checkpoint of version 0.3 @e2e', async () => {
-    const job = { ...patience, ...(await visitsInShards()), globalBatchSize: 8 };
-    await complete(rig, { ...job, worldSize: 1, steps: 4 });
-    downgrade(path.join(rig.directory, 'checkpoints', rig.checkpoints()[0]!));
-    const { workers } = await complete(rig, { ...job, worldSize: 3, attempt: 2, steps: 12 });
-    assert.match(workers[0]!.output, /resuming from the checkpoint of step 4/);
-    assertOneVisitEach(await weightsOf('job'));
   });
 
   it('has a standby pod that idles until it is deleted @e2e', async () => {

@@ -1,6 +1,4 @@
 import assert from 'node:assert/strict';
-import { cpSync } from 'node:fs';
-import path from 'node:path';
 import { readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
@@ -41,29 +39,6 @@ describe('sharded workers @native', function () {
     const expected = await train('None', 'None');
     assert.deepEqual(await train('Full', 'Optimizer'), expected);
     assert.deepEqual(await train('Hybrid', 'Optimizer'), expected);
-  });
-
-  it('resume from the checkpoints of version 0.2', async () => {
-    const job = { globalBatchSize: 8, worldSize: 2, steps: 12, env };
-    const uninterrupted = newRig();
-    await complete(uninterrupted, job);
-    // Version 0.2.0 wrote them at step 6, on two pods of two ranks. Each resumes with another layout.
-    for (const [written, sharding] of [
-      ['optimizer', 'Full'],
-      ['hybrid', 'Optimizer'],
-    ] as const) {
-      const rig = newRig();
-      const checkpoint = path.join(import.meta.dirname, 'checkpoints-0.2', written);
-      cpSync(checkpoint, `${rig.directory}/checkpoints/uid-1`, { recursive: true });
-      const { workers } = await complete(rig, {
-        ...job,
-        sharding,
-        attempt: 2,
-        checkpoint: { acceptChangedProgram: true },
-      });
-      assert.match(outputs(workers), /from step 6 /);
-      assert.ok(relativeError(await weightsIn(rig), await weightsIn(uninterrupted)) < 1e-6, written);
-    }
   });
 
   it('agree on timed checkpoints although no tensor can be sharded', async () => {

@@ -70,7 +70,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const validationData = await openAll(parameters.validationData ?? []);
     const sources = [...data, ...validationData];
     const rowsBefore = (end: number) => sources.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
-    const { splitAt, isTrained, isRegrouped } = splitRows(
+    const { splitAt, isTrained } = splitRows(
       parameters,
       sources.map(({ corpus }) => corpus),
       rowsBefore(data.length),
@@ -105,7 +105,6 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
           weight,
         ]),
       );
-      if (isRegrouped) registerInput('split', () => 'by distinct rows');
       const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
         dataset: await task.samples(corpus, options, parameters, labels),
         weight,
@@ -155,13 +154,10 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
   // Copies of a single row can only be split by position. The summary then says that they are trained.
   const isByPosition = distinct === 1;
   const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
-  const isSplit = parameters.validationData === undefined && parameters.validationSplit !== 0;
   return {
     splitAt: (row: number) => splitOfNumber(isByPosition ? row : numbers[row]!),
     /** Whether a row of the validation split equals a trained one. */
     isTrained: (row: number) => (row < dataRows ? isByPosition : numbers[row]! < distinct),
-    /** Whether the split differs from that of version 0.3, which was by position. */
-    isRegrouped: isSplit && !isByPosition && distinct < dataRows,
   };
 }
 

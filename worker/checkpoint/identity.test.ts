@@ -22,17 +22,11 @@ describe('planResume', () => {
     assert.deepEqual([refusal, warnings.map(({ reason }) => reason)], [undefined, ['SettingsChanged']]);
   });
 
-  it('refuses the state of LAMB, which has the slots of Adam, whether or not a changed program is accepted', () => {
-    const using = (kind: string) => {
-      const aspects = { optimizerState: '[m, v]', optimizer: `{kind: ${kind}, weightDecay: 0.01}` };
-      return job({}, { aspects, program: [{ file: 'main', sha256: kind }] });
-    };
-    for (const acceptsChangedProgram of [false, true]) {
-      const { refusal } = planResume(using('lamb'), using('adamw'), { step: 5 }, acceptsChangedProgram);
-      assert.equal(refusal?.reason, 'OptimizerChanged');
-      assert.match(refusal.problem, /^step 5 was trained with the optimizer lamb, which was removed.*initialWeights/);
-    }
-    assert.equal(planResume(using('adam'), using('adamw'), { step: 5 }, true).refusal, undefined);
+  it('refuses a checkpoint from before 0.4, whether or not a changed program is accepted', () => {
+    const now = job({}, { aspects: { validationRows: '' } });
+    for (const acceptsChangedProgram of [false, true])
+      assert.equal(planResume(job(), now, { step: 5 }, acceptsChangedProgram).refusal?.reason, 'CheckpointTooOld');
+    assert.equal(planResume(now, now, { step: 5 }, false).refusal, undefined);
   });
 
   it('refuses other tokens only if they may be due to another encoding of text', () => {
@@ -82,20 +76,6 @@ describe('planResume', () => {
         bestReset: changed,
       });
       assert.equal(resume(before, text('validationInputs')).bestReset, changed);
-    });
-
-    it('continues a job of version 0.3, and warns if equal rows have changed its split', () => {
-      const before = job(
-        {},
-        { builtin: 'causal-lm', encodingVersion: 3, aspects: { dataFiles: 'a', validationFiles: 'a' } },
-      );
-      assert.deepEqual(resume(before, text('')), { messages: [], bestReset: undefined });
-      const { messages, bestReset } = resume(before, text('', {}, { split: 'c' }));
-      assert.match(
-        messages.join(),
-        /^the validation split has changed, because equal rows .* trained on\. The current/,
-      );
-      assert.notEqual(bestReset, undefined);
     });
   });
 

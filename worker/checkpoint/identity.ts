@@ -60,7 +60,6 @@ const rules = {
   },
   dataSize: { what: 'the size of the training dataset', ...training },
   dataRows: { what: 'the digest of the training rows', ...training },
-  split: { what: 'the rule of the validation split', ...data },
   dataFiles: { what: 'the digest of the training files', ...training },
   dataInputs: { what: 'the digest of the training inputs', ...training },
   dataTargets: { what: 'the digest of the training targets', ...training },
@@ -107,7 +106,7 @@ export type BaseFile = z.output<typeof baseFile>;
 export const identitySchema = z.object({
   /** By {@link Aspect}. An empty or missing value is unknown, and matches any other. */
   aspects: z.record(text, text),
-  /** Of the rules by which Hayate turns the rows of text datasets into tokens. Missing without any, and in 0.2. */
+  /** Of the rules by which Hayate turns the rows of text datasets into tokens. Missing without any. */
   encodingVersion: z.int().optional(),
   /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
@@ -175,13 +174,13 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
+  // A checkpoint does not name its version, but each since 0.4 lists this aspect, even if it is unknown.
+  const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
-  // LAMB has the same slots as Adam, so its state would otherwise pass as a change of options.
-  if (before.aspects['optimizer']?.includes('kind: lamb')) {
-    const advice = "initialWeights: 'job:NAME' trains its weights with another optimizer";
-    const problem = `step ${state.step} was trained with the optimizer lamb, which was removed; ${advice}`;
-    refusal = { reason: 'OptimizerChanged', problem, undo: 'the old program on Hayate 0.2' };
+  if (isTooOld) {
+    const problem = `the checkpoint of step ${state.step} is from a version of Hayate before 0.4`;
+    refusal = { reason: 'CheckpointTooOld', problem, undo: 'the version that wrote it' };
   } else if (files.length > 0 && !acceptsChangedProgram) {
     const problem = `the training program has changed since step ${state.step}: ${files.join(', ')}`;
     refusal = { reason: 'ProgramChanged', problem, undo: 'the old program or checkpoint.acceptChangedProgram: true' };
@@ -199,10 +198,7 @@ export function planResume(
     ),
   ];
   const isChanged = (set: Pick<Rule, 'change'>) => changes.some(({ change }) => change === set.change);
-  // Version 0.3 had no rule that keeps equal rows together.
-  const isSplitAnew = before.aspects['split'] === undefined && Boolean(now.aspects['split']);
-  const dataChanges = isSplitAnew ? [regroupedSplit] : warnedOf('DatasetChanged');
-  const isRepeating = isSplitAnew || isChanged(training);
+  const dataChanges = warnedOf('DatasetChanged');
   // The warning about the data already covers the parameters that name it.
   const covered = [isChanged(training) && 'data', isChanged(validation) && 'validationData'];
   const otherParameters = parameterChanges(before, now, now.builtin === '' ? [] : covered);
@@ -212,14 +208,14 @@ export function planResume(
       : [{ reason, message: `resumed from step ${state.step}, but ${texts.join('; ')}${effect && `. ${effect}`}` }];
   const program =
     files.length > 0 ? [`the training program has changed since that checkpoint: ${files.join(', ')}`] : [];
-  const bestReset = isSplitAnew ? validation.change : changes.find(({ resetsBest }) => resetsBest)?.text;
+  const bestReset = changes.find(({ resetsBest }) => resetsBest)?.text;
   return {
     ...(refusal && { refusal }),
     warnings: [
       ...warning(
         'DatasetChanged',
         isResharded ? [...dataChanges, reshardedIterator] : dataChanges,
-        isRepeating || isResharded ? 'The current epoch may repeat or miss samples' : '',
+        isChanged(training) || isResharded ? 'The current epoch may repeat or miss samples' : '',
       ),
       ...warning(
         'SettingsChanged',
@@ -229,13 +225,10 @@ export function planResume(
     ],
     ...(bestReset !== undefined && { bestReset }),
     decayShift: decay.shift,
-    ...(isChanged(training) && !isSplitAnew && { newStageWarning: 'DatasetChanged' }),
+    ...(isChanged(training) && { newStageWarning: 'DatasetChanged' }),
     ...(files.length > 0 && { newStageWarning: 'SettingsChanged' }),
   };
 }
-
-const regroupedSplit =
-  'the validation split has changed, because equal rows now stay together. Some validation rows may have been trained on';
 
 /** The aspects that differ, each with a text for the user. */
 function changedAspects(before: JobIdentity, now: JobIdentity) {

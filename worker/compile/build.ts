@@ -301,7 +301,6 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
       request.engine.compiler?.settings.precision ?? 'float32',
     ),
     datasetSize: training.data.samples,
-    isDataSharded: training.data.isSharded,
     operations: training.update.operations,
     rivalry: training.rivalry,
     work: estimateLayerCosts(graph, 1),

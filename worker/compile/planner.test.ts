@@ -127,7 +127,7 @@ describe('Planner', function () {
   });
 
   it('validates in micro-batches', async () => {
-    const validated = { ...program, validation: { data: program.data } };
+    const validated = { ...program, validation: { data: () => [] } };
     const evaluationWith = async (microBatches: number) =>
       (await plan({ batchSize: 4096, microBatches }, gpu, validated)).validation!.evaluation;
     const whole = await evaluationWith(1);

@@ -42,8 +42,6 @@ export interface BuildSummary {
   stepWork?: StepWork;
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
-  /** Whether the training data is a WebDataset or Parquet files. */
-  isDataSharded?: boolean | undefined;
   /** Time per layer, normalized to a one-second step. */
   work: readonly Layer[];
   /** False with gradient accumulation, micro-batches, sharding or training.maxSkippedSteps. */

@@ -27,8 +27,6 @@ export interface DataFingerprint {
   validation: DatasetFingerprint | undefined;
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
-  /** Not empty if equal rows have changed which rows are held out. */
-  split: string;
   /** Digest of the vocabularies. */
   tokenizer: string;
   /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */

@@ -7,8 +7,8 @@ import { crc32 } from 'node:zlib';
  * its module loads. They therefore register what they open with the thread, for the fingerprint of its data.
  */
 
-/** The built-in text programs also register the `rows` of each split, and the rule of the `split`. */
-type Kind = 'files' | 'tokenizer' | 'rows' | 'split';
+/** The built-in text programs also register the `rows` of each split. */
+type Kind = 'files' | 'tokenizer' | 'rows';
 
 /** Undefined on threads that take no fingerprint. */
 let opened: { kind: Kind; describe: () => unknown }[] | undefined;

@@ -160,7 +160,6 @@ export class ProgramData implements DataSource {
         },
         validation: validation?.fingerprint,
         firstBatch: isStream && !isReadRandom ? digestOf(digestBatches([first])) : '',
-        split: takeInputs('split'),
         tokenizer: takeInputs('tokenizer'),
         randomnessProblem,
         ...(isStream && isPadded && { paddingProblem: paddedStream }),

@@ -38,8 +38,6 @@ export interface Environment {
   device: string | undefined;
   /** NCCL variables, e.g. 'NCCL_DEBUG=INFO'. */
   nccl: readonly string[];
-  /** The names of all variables. */
-  names: readonly string[];
   /** Whether the parent process holds stdin open, so that EOF signals its death. */
   parentOnStdin: boolean;
 }
@@ -67,7 +65,6 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     engine: env['HAYATE_ENGINE'],
     device: env['HAYATE_DEVICE'],
     nccl: Object.entries(env).flatMap(([name, value]) => (name.startsWith('NCCL_') ? `${name}=${value}` : [])),
-    names: Object.keys(env),
     parentOnStdin: (podIp !== undefined || process !== undefined) && isPipe(0),
   };
 }

@@ -175,7 +175,7 @@ class Attempt {
     await this.#failure.race(group.member.join());
     this.#joined.resolve(group);
     const pods = config.worldSize / config.processesPerWorker;
-    const ignored = ignoredSettings({ ...config, pods }, this.#context.environment.names);
+    const ignored = ignoredSettings({ ...config, pods });
     if (config.rank === 0 && ignored !== undefined) this.#warn({ reason: 'SettingIgnored', message: ignored });
     // Compiling takes minutes. Only with Auto must it decide whether the weights span pods.
     if (config.memory.sharding === 'Full') this.#probed = requireSharedStorage(this.#context, group.member);

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { ignoredSettings } from '@hayate/crds/warnings.ts';
 import { configVariable, parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import { specOf } from '../testing/simulated-cluster.ts';
 import { desiredPod } from './pod.ts';
@@ -123,21 +122,6 @@ describe('desiredPod', () => {
       assert.deepEqual([rank, worldSize, processesPerWorker, device], [3, 6, 3, 'gpu']);
       assert.deepEqual(peers, ['vgg-w0.vgg.n.svc:29600', 'vgg-w1.vgg.n.svc:29600']);
     }
-  });
-
-  it('lets the worker warn about a gradient precision that quantization replaces', () => {
-    const warningFor = (communication: object) => {
-      const job = jobWith({});
-      const spec = trainingJobSpec.parse({ ...job.spec, communication });
-      const [worker] = desiredPod({ ...job, spec }, 0, 1, 'w:1').spec.containers;
-      const parsed = parseWorkerConfig(worker?.env?.find(({ name }) => name === configVariable)?.value);
-      assert.ok(parsed.ok, parsed.ok ? '' : parsed.problems.join());
-      return ignoredSettings({ ...parsed.config, pods: 2 }, []);
-    };
-    const both = { quantization: 'Int4', gradientPrecision: 'BFloat16' };
-    assert.match(warningFor(both) ?? '', /^communication\.gradientPrecision has no effect/);
-    assert.equal(warningFor({ quantization: 'Int4' }), undefined);
-    assert.equal(warningFor({ gradientPrecision: 'BFloat16' }), undefined);
   });
 
   it('passes device and precision to the worker', () => {

@@ -53,10 +53,6 @@ describe('checkOptimizer', () => {
     );
   });
 
-  it('names the replacement of lamb', () => {
-    assert.match(problemOf({ kind: 'lamb', learningRate: 1 }), /^the optimizer lamb was removed; use kind: 'adamw'/);
-  });
-
   it('reports errors in nested options', () => {
     const problems = (settings: object) => problemOf({ kind: 'sgd', learningRate: 1, ...settings });
     assert.match(

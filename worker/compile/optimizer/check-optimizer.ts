@@ -70,10 +70,6 @@ export function checkOptimizer(returned: unknown): OptimizerOptions {
   }
   if (!isObject(returned)) throw new ProgramError('badOptimizer', `${expected}, not ${textOf(returned)}`);
   const { kind, ...given } = returned;
-  if (kind === 'lamb') {
-    const advice = "use kind: 'adamw' and tune its learning rate again, or finish the job with Hayate 0.2";
-    throw new ProgramError('badOptimizer', `the optimizer lamb was removed; ${advice}`);
-  }
   const known = kinds.find((name) => name === kind) as OptimizerOptions['kind'] | undefined;
   if (known === undefined) {
     const hint = didYouMean(typeof kind === 'string' ? nearest(kind, kinds) : undefined);

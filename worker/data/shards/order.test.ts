@@ -56,7 +56,7 @@ describe('The order of a sharded dataset', () => {
   });
 
   it('lets a rank read at most two streams after a job has shrunk from 32 to 24 ranks', () => {
-    const dataStreams = streamCount({ samples: 256, dataStreams: streamCount({}, 32) }, 24);
+    const dataStreams = streamCount({ dataStreams: streamCount({}, 32) }, 24);
     for (const rank of range(24)) {
       const shard = { rank, worldSize: 24, globalBatchSize: 288, dataStreams, seed: 1, startSample: 256 };
       const read = trainingOrder(new BlockLayout(Array(96).fill(1000)), shard).take(1200);

@@ -50,15 +50,10 @@ const minStreams = 8;
 
 /**
  * The number of streams of a job: that of its state, or else enough for each of its ranks to have one of its own.
- * @param worldSize the job's full size, also if it starts with fewer ranks; for a state of 0.3, the ranks that saved it
+ * @param worldSize the job's full size, also if it starts with fewer ranks
  */
-export function streamCount(
-  state: { samples?: number | undefined; dataStreams?: number | undefined },
-  worldSize: number,
-): number {
-  if (state.dataStreams !== undefined) return state.dataStreams;
-  // The checkpoints of 0.3 do not have the count, which was a multiple of the world size.
-  return state.samples ? Math.ceil(minStreams / worldSize) * worldSize : Math.max(minStreams, worldSize);
+export function streamCount(state: { dataStreams?: number | undefined }, worldSize: number): number {
+  return state.dataStreams ?? Math.max(minStreams, worldSize);
 }
 
 interface TrainingShard extends Rank {

@@ -29,7 +29,6 @@ export async function identify(
     baseModel: isAdapter ? '' : base,
     tokenizer: data?.tokenizer,
     labels: abbreviated([...labels].join(' and ')),
-    split: data?.split,
     dataRows: training?.rows,
     dataSize: samples(training?.numSamples),
     dataFiles: training?.files,

@@ -37,7 +37,7 @@ import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
 import { checkBaseFiles, referToBaseModel } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
-import { resume, trainingDigest, withDataStreams, withDuration, withEarlier } from '../state/restore.ts';
+import { resume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
 import type { Saver } from '../state/saver.ts';
 import type { ShardGroup } from '../state/shard-group.ts';
@@ -152,12 +152,11 @@ export async function rendezvous(
     config.rank === 0 && referenced.length > 0 ? await checkBaseFiles(context, pretrained, newest) : undefined;
   const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
-  const ordered = built.isDataSharded ? withDataStreams(newest) : newest;
   const {
     state: local,
     history,
     warnings: raised,
-  } = resume(context, ordered, identityAt(newest.state), steps(newest.state));
+  } = resume(context, newest, identityAt(newest.state), steps(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) context.log.warn(message);

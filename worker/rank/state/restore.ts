@@ -15,7 +15,6 @@ import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
 import type { Counters, TrainingState } from '../../checkpoint/state.ts';
 import { updatesAfter } from '../../compile/optimizer/update-schedule.ts';
-import { streamCount } from '../../data/shards/order.ts';
 import type { PinRevision } from '../../hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../storage/location.ts';
 import { storageError } from '../../storage/storage-error.ts';
@@ -233,16 +232,6 @@ export interface Resumed {
   history: History | undefined;
   /** Of this attempt. */
   warnings: Warning[];
-}
-
-/**
- * For a sharded dataset. A checkpoint of 0.3 lacks the number of streams, which fixes the order of the samples. It
- * follows from the ranks that saved the checkpoint, and the job may have others now.
- */
-export function withDataStreams(restored: Restored): Restored {
-  const { state, history, outcome } = restored;
-  if (history === undefined || outcome !== undefined) return restored;
-  return { ...restored, state: { ...state, dataStreams: streamCount(state, history.workers) } };
 }
 
 /** Completes an identity for a job that trains from `start` to `steps`. */
