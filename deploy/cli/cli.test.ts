@@ -196,7 +196,7 @@ describe('hayate @integration', () => {
       `${files[0]}: half is valid`,
       '  1 of the 2 weights of the model come from ./half.safetensors',
       '  randomly initialized: fc/kernel',
-      `${files[3]}: after is valid; its weights were not checked: no job first was trained here`,
+      `${files[3]}: after is valid; its weights were not checked: no job first has finished here`,
     ]);
     assert.match(
       err,

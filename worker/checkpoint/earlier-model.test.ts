@@ -45,7 +45,7 @@ describe('the model of an earlier job', () => {
     startJob('b', 1);
     finishJob('b');
     startJob('a', 2);
-    await assertRefused(find(), /has not finished: .* or set model to \S+sft for the model of an older job/);
+    await assertRefused(find(), /has not finished: .* or name \S+sft for the model of an older job/);
     write('own/1/step-5.safetensors', {});
     assert.deepEqual(await find(), { location });
   });

@@ -55,11 +55,11 @@ export async function finishedModel(
   const report = reports.find((each) => each !== undefined);
   if (report?.model !== undefined) return { location };
   if (report !== undefined) {
-    const advice = `run hayate export ${name}, and set model to its folder`;
+    const advice = `run hayate export ${name}, and name its output instead`;
     return { kind: 'missing', problem: `job ${name} has finished, but could not export its model; ${advice}` };
   }
   const hasOlderModel = (await storage.list(location)).length > 0;
-  const alternative = hasOlderModel ? `, or set model to ${location} for the model of an older job of that name` : '';
+  const alternative = hasOlderModel ? `, or name ${location} for the model of an older job of that name` : '';
   return {
     kind: 'missing',
     problem: `job ${name} has not finished: it is still running, or has failed. Apply this job once it has succeeded${alternative}`,

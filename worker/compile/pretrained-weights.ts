@@ -1,6 +1,4 @@
-import { jobIn } from '../checkpoint/earlier-model.ts';
-import { listCheckpoints } from '../checkpoint/job-directory.ts';
-import { earlierJob, type JobFile, missingJobMessage } from '../checkpoint/jobs.ts';
+import { type EarlierModelRequest, finishedModel, jobIn } from '../checkpoint/earlier-model.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { DownloadProgress } from '../hub/repository.ts';
@@ -8,14 +6,12 @@ import { baseOpener } from '../hugging-face/base-model.ts';
 import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from '../hugging-face/load-weights.ts';
 import { isOfExperts } from '../hugging-face/state-dict.ts';
 import { matchWeights, type WeightMatch } from '../model-files/initial-weights.ts';
-import type { TrainedModel } from '../model-files/layers-format.ts';
-import { dequantized, matchQuantized } from '../model-files/quantized-weights.ts';
-import { type OpenBase, readModel } from '../model-files/read-model.ts';
+import { matchQuantized } from '../model-files/quantized-weights.ts';
 import { readWeights } from '../model-files/read-weights.ts';
 import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../program/pretrained.ts';
 import { ProgramError } from '../program/program-error.ts';
+import { joinLocation } from '../storage/location.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
-import { StorageError } from '../storage/storage-error.ts';
 
 /** Says which weights of a Hugging Face model LoRA trains. Empty without LoRA. */
 export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): string[] {
@@ -34,9 +30,8 @@ export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): st
 export interface WeightSourceContext {
   /** Base directory for relative paths. */
   program: string;
-  checkpoints: string;
-  /** The job that loads the weights. */
-  job: Pick<JobFile, 'namespace' | 'uid'>;
+  /** For `job:NAME`. */
+  earlier: EarlierModelRequest;
 }
 
 /** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
@@ -56,17 +51,11 @@ export async function matchPretrainedWeights(
     return { ...found, unused, origin: describeOrigin(pretrained.source) };
   }
   const job = jobIn(source);
-  const openBase = baseOpener({ onProgress: onDownload });
-  const { model, checkpoint } = job === undefined ? {} : await modelOfJob(job, context, openBase);
-  const file = model
-    ? [...dequantized(model, quantized.keys()).tensors.values()]
-    : await readWeights(source, context.program, openBase);
-  // Those of an earlier job's checkpoint may be quantized already.
+  const location = job === undefined ? source : await exportedWeights(job, context.earlier);
+  const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
+  // Those of a checkpoint may be quantized already.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
-  return {
-    ...(await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file))),
-    ...(checkpoint && { checkpoint }),
-  };
+  return await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }
 
 function describeOrigin({ adapter, ...base }: PretrainedSource): string {
@@ -74,24 +63,13 @@ function describeOrigin({ adapter, ...base }: PretrainedSource): string {
   return adapter === undefined ? nameOf(base) : `${nameOf(base)} and the adapter of ${nameOf(adapter)}`;
 }
 
-/** The newest usable checkpoint of an earlier job. Throws ProgramError if it has none. */
-async function modelOfJob(
-  name: string,
-  { checkpoints: directory, job: current }: WeightSourceContext,
-  openBase: OpenBase,
-): Promise<Pick<WeightMatch, 'checkpoint'> & { model: TrainedModel }> {
-  const job = await earlierJob(directory, { ...current, name }, defaultStorage);
-  const files = job === undefined ? [] : await listCheckpoints({ directory, jobUid: job.uid }, defaultStorage);
-  const problems: string[] = [];
-  for (const { path } of files.toSorted((a, b) => b.step - a.step || b.attempt - a.attempt)) {
-    try {
-      const { model, step } = await readModel(path, defaultStorage, openBase);
-      return { model, checkpoint: { step, passedOver: problems[0] } };
-    } catch (error) {
-      if (error instanceof StorageError && error.code !== 'unusable') throw error;
-      problems.push((error as Error).message);
-    }
-  }
-  const why = problems.length > 0 ? problems.join('; ') : missingJobMessage(directory, { ...current, name });
-  throw new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
+/** The file with the weights of an earlier job's model. Throws ProgramError if there is none. */
+async function exportedWeights(name: string, request: EarlierModelRequest): Promise<string> {
+  const refusal = (why: string) => new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
+  const found = await finishedModel(name, request, defaultStorage);
+  if ('problem' in found) throw refusal(found.problem);
+  const files = await defaultStorage.list(found.location);
+  if (files.includes('config.json') || files.includes('adapter_config.json'))
+    throw refusal(`that job has exported a Hugging Face model; load it with fromPretrained('job:${name}')`);
+  return joinLocation(found.location, 'model.safetensors');
 }

@@ -30,7 +30,7 @@ describe('a checkpoint that refers to its base model @integration', function () 
   afterEach(() => rmSync(root, { recursive: true }));
   const lora = { rank: 2, targetModules: 'all-linear' } as const;
   const job = { namespace: 'default', name: 'first' };
-  const context = () => ({ program: '/', checkpoints: root, job: { ...job, uid: 'next' } });
+  const context = () => ({ program: '/', earlier: { directory: root, job, exportsModel: false } });
 
   function copyOf(name: string): string {
     cpSync(fixture(name), join(root, 'base'), { recursive: true });
@@ -135,11 +135,9 @@ describe('a checkpoint that refers to its base model @integration', function () 
 
   it('gives all its weights to a job that names it as initialWeights', async () => {
     const { training, state, file } = await save(copyOf('llama3'));
-    for (const source of ['job:first', file]) {
-      const next = allocateState(training.initializers);
-      await initialize(training, { state: next, initialWeights: { source, context: context() } });
-      assert.deepEqual(allTensors(next), allTensors(state));
-    }
+    const next = allocateState(training.initializers);
+    await initialize(training, { state: next, initialWeights: { source: file, context: context() } });
+    assert.deepEqual(allTensors(next), allTensors(state));
   });
 
   it('stores the frozen weights that an initial adapter changes, so that a resume needs only the base', async () => {

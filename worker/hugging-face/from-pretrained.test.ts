@@ -207,7 +207,10 @@ describe('fromConfig', () => {
   it('refuses to evaluate a classifier whose head would be random', async () => {
     const { build } = await fromPretrained(fixture('vit'));
     const { training, state } = await load((tf) => build(tf, { labels: ['a', 'b', 'c', 'd'] }));
-    const context = { program: '/', checkpoints: '/', job: { namespace: '', uid: '' } };
+    const context = {
+      program: '/',
+      earlier: { directory: '/', job: { namespace: '', name: '', uid: '' }, exportsModel: true },
+    };
     const request = { state, initialWeights: { source: fixture('vit'), context }, onlyEvaluates: true };
     await assert.rejects(initialize(training, request), /would be random: classifier\.weight/);
   });

@@ -1,6 +1,5 @@
 import { isAbsolute } from 'node:path';
-import { jobIn } from '../checkpoint/earlier-model.ts';
-import { earlierJob } from '../checkpoint/jobs.ts';
+import { finishedModel, jobIn } from '../checkpoint/earlier-model.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../compile/pretrained-weights.ts';
 import { feedSpecs } from '../data/batch.ts';
@@ -86,13 +85,11 @@ async function checkWeights(
     return { skipped, initialWeights: [message] };
   }
   const name = jobIn(source);
-  if (name !== undefined && isS3(places.checkpoints))
+  if (name !== undefined && isS3(places.earlier.directory))
     return { skipped: [...skipped, `its weights were not checked: job ${name} is in S3`] };
-  if (
-    name !== undefined &&
-    (await earlierJob(places.checkpoints, { ...places.job, name }, defaultStorage)) === undefined
-  )
-    return { skipped: [...skipped, `its weights were not checked: no job ${name} was trained here`] };
+  const earlier = name === undefined ? undefined : await finishedModel(name, places.earlier, defaultStorage);
+  if (earlier !== undefined && 'kind' in earlier && earlier.kind === 'missing')
+    return { skipped: [...skipped, `its weights were not checked: no job ${name} has finished here`] };
   onRunning('initialWeights');
   let initialWeights: readonly string[] = [];
   const check = async () => {

@@ -178,8 +178,11 @@ async function predictOn(
       const module = moduleFile(training.program, directory);
       const places = {
         program: module === undefined ? directory : dirname(module),
-        checkpoints: resolveLocation(volume, spec.checkpoint.directory),
-        job: { namespace: job.namespace, uid: '' },
+        earlier: {
+          directory: resolveLocation(volume, spec.checkpoint.directory),
+          job: { name: job.name, namespace: job.namespace, uid: 'dry-run' },
+          exportsModel: !onlyEvaluates(spec),
+        },
       };
       const skipsSteps = (training.maxSkippedSteps ?? 0) > 0;
       files = await checkInputs({ program: loaded, context, data, places, skipsSteps, onRunning }, planned);

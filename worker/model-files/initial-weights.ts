@@ -34,8 +34,6 @@ export interface WeightMatch {
   origin?: string;
   /** Set if an architecture names the layers, and not the user. */
   hasFixedNames?: true;
-  /** Set for the weights of a job. `passedOver` says why they are not those of its last checkpoint. */
-  checkpoint?: { step: number; passedOver: string | undefined };
 }
 
 /**
@@ -94,13 +92,12 @@ export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): b
 
 /** User-facing messages about the match. The first states how many weights were loaded from `source`. */
 export function matchMessages(fit: WeightMatch, source: string): string[] {
-  const { matched, missing, missingFrozen, unused, checkpoint, origin = source } = fit;
+  const { matched, missing, missingFrozen, unused, origin = source } = fit;
   const total = matched.length + missing.length;
   const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
   return [
     `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(origin)}`,
-    ...(checkpoint?.passedOver ? [`they are those of step ${checkpoint.step}, because ${checkpoint.passedOver}`] : []),
     ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
     ...(missingFrozen.length === 0
       ? []

@@ -29,13 +29,9 @@ export async function matchQuantized(
   return { ...found, sources: new Map(sources) };
 }
 
-/**
- * The weights that training has used, which differ from the pretrained ones by the error of quantization.
- * @param kept the names of the matrices that stay in NF4
- */
-export function dequantized(model: TrainedModel, kept: Iterable<string> = []): TrainedModel {
+/** The weights that training has used, which differ from the pretrained ones by the error of quantization. */
+export function dequantized(model: TrainedModel): TrainedModel {
   const shapes = quantizedShapes(model.layers.pretrained);
-  for (const name of kept) shapes.delete(name);
   const tensors = [...model.tensors].map(([name, tensor]) => {
     const shape = shapes.get(name);
     return [name, shape ? { ...originOf(tensor), ...asFloats(tensor, shape) } : tensor] as const;

@@ -333,7 +333,7 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   model: (tf: Tf, parameters: P) => LayersModel | Promise<LayersModel>;
   /**
    * Pretrained weights, matched by name as by `load_state_dict(strict=False)`: the URL or program-relative path of a
-   * `model.json` or safetensors file, or `job:NAME` for an earlier job with the same `checkpoint.directory`.
+   * `model.json` or safetensors file, or `job:NAME` for a finished job with the same `checkpoint.directory`.
    * `hayate validate` lists the weights that do not match. Default: the initializers of the layers.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);

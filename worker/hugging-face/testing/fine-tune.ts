@@ -57,7 +57,10 @@ export async function start(program: TrainingProgram, engine: Engine, parameters
   const training = await buildTraining({ program, parameters, batchSize, seed: 0, recycling: true, engine });
   const state = allocateState(training.initializers);
   const source = initialWeightsSource(program, parameters, training.model) as string;
-  const context = { program: '/', checkpoints: '/', job: { namespace: '', uid: '' } };
+  const context = {
+    program: '/',
+    earlier: { directory: '/', job: { namespace: '', name: '', uid: '' }, exportsModel: true },
+  };
   const { match } = await initialize(training, { state, initialWeights: { source, context } });
   return { training, state, messages: match?.messages };
 }

@@ -37,8 +37,6 @@ export interface Initialized {
   kind: 'initialized';
   /** How the program's `initialWeights` match the model. */
   match?: MatchSummary & { names: readonly string[] };
-  /** Set if they come from a checkpoint of another job. */
-  checkpointStep?: number | undefined;
 }
 
 /** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
@@ -74,7 +72,7 @@ export async function initialize(
   await initializeState(initializers, state, fit.matched);
   const messages = [...matchMessages(fit, source), ...describeLora(model)];
   const match = { messages, isPoor: isPoorMatch(fit), names: fit.matched, ofBaseModel: fit.ofBaseModel ?? [] };
-  return { kind: 'initialized', match, checkpointStep: fit.checkpoint?.step };
+  return { kind: 'initialized', match };
 }
 
 function withoutAdapter(model: SavedModel): SavedModel {

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, resolve } from 'node:path';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
-import { jobIn, modelDirectory } from '../../checkpoint/earlier-model.ts';
+import { type EarlierModelRequest, jobIn, modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { sharded } from '../../checkpoint/shards.ts';
@@ -39,8 +39,7 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
 
 /** Rank 0's answers about model folders. Each is read once, so that all ranks and threads see the same files. */
 export function folderDescriber(context: Pick<Context, 'config' | 'environment'>): (name: string) => Promise<string> {
-  const { config } = context;
-  const request = { directory: checkpointDirectory(context), job: config.job, exportsModel: !onlyEvaluates(config) };
+  const request = earlierModelRequest(context);
   const answers = new Map<string, Promise<string>>();
   return (name) => {
     const answer = answers.get(name) ?? describeFolder(name, request).then((folder) => JSON.stringify(folder));
@@ -197,15 +196,9 @@ export async function initializeWeights(
   const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
   const reader = { index: readers.indexOf(rank), count: readers.length };
   const initialWeights = { source, context: places, receivers: group?.receivers, reader };
-  const { match, checkpointStep } = (reads && (await compute.initialize({ state, initialWeights }))) || {};
+  const { match } = (reads && (await compute.initialize({ state, initialWeights }))) || {};
   // Until then, the other ranks still write to `state`.
-  const results = await allGather({ checkpointStep, names: rank === 0 ? match?.names : undefined });
-  const steps = new Set(results.flatMap((each) => each.checkpointStep ?? []));
-  if (steps.size > 1) {
-    const problem = `the ranks read initialWeights (${source}) from the checkpoints of steps ${[...steps].join(' and ')}`;
-    const message = `${problem}, because that job is still writing them; start this job once it has finished or is suspended`;
-    throw new WorkerError({ class: 'configuration', reason: 'InitialWeightsChanged', message });
-  }
+  const results = await allGather({ names: rank === 0 ? match?.names : undefined });
   if (!reads) {
     const own = { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) };
     await compute.initialize({ state: own, received: results[0]!.names! });
@@ -224,12 +217,16 @@ export async function readInitialWeights(
   return logMatch(context, match);
 }
 
+function earlierModelRequest(context: Pick<Context, 'config' | 'environment'>): EarlierModelRequest {
+  const { config } = context;
+  return { directory: checkpointDirectory(context), job: config.job, exportsModel: !onlyEvaluates(config) };
+}
+
 function placesOf(context: Context) {
   const module = moduleFile(context.config.training.program, programDirectory(process.env, process.cwd()));
   return {
     program: module === undefined ? process.cwd() : dirname(module),
-    checkpoints: checkpointDirectory(context),
-    job: context.config.job,
+    earlier: earlierModelRequest(context),
   };
 }
 

@@ -121,10 +121,18 @@ export function checkResumable(
   if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
     const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
     const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
-    throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job, newStageAdvice(config, job));
+    throw refusal(
+      { reason: 'ModelChanged', problem, undo: 'the old model' },
+      job,
+      newStageAdvice(config, job, stored.path),
+    );
   }
   if (refused === undefined) return;
-  throw refusal(refused, job, refused.reason === 'ProgramChanged' ? newStageAdvice(config, job) : undefined);
+  throw refusal(
+    refused,
+    job,
+    refused.reason === 'ProgramChanged' ? newStageAdvice(config, job, stored.path) : undefined,
+  );
 }
 
 export const resumeAdvice = (job: string, undo: string) =>
@@ -277,11 +285,14 @@ export function resume(
   return { state, history, warnings: [...lost, ...warnings] };
 }
 
-/** A resume continues the counters, the schedule and DPO's reference, which a second stage must not. */
-function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string): string {
+/**
+ * A resume continues the counters, the schedule and DPO's reference, which a second stage must not.
+ * @param checkpoint of a job that may not have finished
+ */
+function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
   const source = isS3(job) ? job : `job:${job}`;
-  const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${source}' in the program`;
+  const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${checkpoint ?? source}' in the program`;
   return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }
 
