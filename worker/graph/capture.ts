@@ -111,7 +111,7 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
     const described = session.describe(variables);
-    const obstacle = padding && (paddingObstacle(graph, batchSize) ?? padding.lossObstacle());
+    const obstacle = padding && (paddingObstacle(graph, batchSize) ?? padding.lossObstacle(backend));
     return { graph, initial, described, objective, countGraph, isSingleMean, notes, obstacle };
   });
   const { obstacle, ...captured } = traced;

@@ -5,9 +5,8 @@ import { asGraphError, GraphError } from '../graph-error.ts';
 import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
-import type { LossArguments } from './mean-check.ts';
 import type { Objective, Term } from './objective.ts';
-import type { Padding } from './padding.ts';
+import type { LossArguments, Padding } from './padding.ts';
 
 interface TermInput {
   y: Tensor | undefined;

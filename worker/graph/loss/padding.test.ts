@@ -34,6 +34,8 @@ describe('a global batch that the ranks do not divide', () => {
     'a custom mean': (tf, y, p) => tf.mean(tf.squaredDifference(y, p)),
     'a sum divided by its size': (tf, y, p) => tf.div(tf.sum(tf.squaredDifference(y, p)), p.size),
     'a loss of tf.losses': (tf, y, p) => tf.losses.meanSquaredError(y, p),
+    'a sum of shares': (tf, y, p) => tf.sum(tf.mul(tf.squaredDifference(y, p), 1 / p.size)),
+    'a weighted loss of tf.losses': (tf, y, p) => tf.mul(2, tf.losses.meanSquaredError(y, p, 0.5)),
     'a sum and a count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: p.size }),
   };
   for (const [name, loss] of Object.entries(squaredErrors)) {
@@ -79,6 +81,10 @@ describe('a global batch that the ranks do not divide', () => {
     'a softmax over the batch': (tf, y, p) => tf.mean(tf.mul(y, tf.transpose(tf.logSoftmax(tf.transpose(p))))),
     'over all pairs': (tf, y, p) => tf.mean(tf.square(tf.sub(p, tf.reshape(y, [1, -1])))),
     'a ratio per class': (tf, y, p) => tf.mean(tf.div(tf.sum(tf.mul(y, p), 0), tf.sum(tf.add(y, p), 0))),
+    noisy: (tf, _, p) => tf.mean(tf.mul(p, tf.randomNormal(p.shape))),
+    'weighted by position': (tf, _, p) => tf.mean(tf.mul(tf.reshape(p, [-1]), tf.range(0, p.size))),
+    'a running sum': (tf, _, p) => tf.mean(tf.cumsum(p)),
+    'that of the first sample': (tf, _, p) => tf.mean(tf.slice(p, 0, 1)),
     'a root mean square': (tf, y, p) => tf.sqrt(tf.mean(tf.squaredDifference(y, p))),
   };
   for (const [name, loss] of Object.entries(notMeans)) {
@@ -100,11 +106,6 @@ describe('a global batch that the ranks do not divide', () => {
         tf[reduction](tf.mul(tf.logSoftmax(p), tf.range(0, classes)));
     await capture(lossWith('mean'), 8, 3, layers);
     await assert.rejects(capture(lossWith('sum'), 8, 3, layers), /the loss is no mean/);
-  });
-
-  it('is refused if the loss cannot be checked', async () => {
-    const noisy: Loss = (tf, _, p) => tf.mean(tf.mul(p, tf.randomNormal(p.shape)));
-    await assert.rejects(capture(noisy, 8, 3), /could not be checked .*it draws random numbers/);
   });
 
   it('is refused with batch normalization', async () => {

@@ -2,12 +2,32 @@
  * Masks the padding of a global batch that the ranks do not divide. Every term of the loss becomes a sum and a count
  * over the real samples, which `normalizeLoss` divides by the count of all ranks. See docs/design/data-and-models.md.
  */
+import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
+import type { DType } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { SampleMaskFeed } from '../graph.ts';
-import type { Recording } from '../recording.ts';
+import { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
-import { type Ratio, toRatio } from './mean.ts';
-import { type CustomLoss, type LossArguments, type Run, samplesOf, whyNoMean } from './mean-check.ts';
+import { type Mean, type Ratio, toRatio } from './mean.ts';
+import { isMeanOverSamples, type LossTrace } from './mean-rule.ts';
+
+/** The arguments of a custom loss. `y` and `prediction` may be lists or records of tensors. */
+export interface LossArguments {
+  y: unknown;
+  prediction: unknown;
+  weight: Tensor | undefined;
+}
+
+type CustomLoss = (given: LossArguments) => Mean[];
+
+/** Consecutive samples of a batch. */
+interface Run {
+  start: number;
+  size: number;
+}
+
+/** A recording treats constants of up to 16 elements otherwise than larger ones, and both traces must be alike. */
+const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
@@ -48,9 +68,43 @@ export class Padding {
     );
   }
 
-  /** Why a custom loss cannot be masked, if one cannot. This computes, so the recording must have ended. */
-  lossObstacle(): string | undefined {
-    const smallestRun = Math.min(...this.#runs.map(({ size }) => size));
-    return this.#customLosses.map(({ loss, given }) => whyNoMean(loss, given, smallestRun)).find(Boolean);
+  /** Why a custom loss cannot be masked, if one cannot. This traces it again, so the recording must have ended. */
+  lossObstacle(backend: CaptureBackend): string | undefined {
+    const areMeans = this.#customLosses.every(({ loss, given }) =>
+      isMeanOverSamples(trace(backend, loss, given, tracedSamples), trace(backend, loss, given, 2 * tracedSamples)),
+    );
+    return areMeans ? undefined : 'the loss is no mean over samples';
   }
+}
+
+/** @param like arguments with the real shapes and dtypes */
+function trace(backend: CaptureBackend, loss: CustomLoss, like: LossArguments, samples: number): LossTrace {
+  const recording = new Recording(backend, new Map());
+  const feeds: { value: number }[] = [];
+  const feed = ({ shape, dtype }: Tensor) => {
+    const tensor = recording.feed(shape.with(0, samples), dtype as DType);
+    feeds.push({ value: recording.valueOf(tensor) });
+    return tensor;
+  };
+  const totals = backend.record(recording, () =>
+    loss(mapTensors(like, feed) as LossArguments)
+      .map((mean) => toRatio(mean, samples))
+      .flatMap(({ sum, count }) => [recording.valueOf(sum), recording.valueOf(count)]),
+  );
+  const { values, nodes, constants } = recording;
+  return { values, nodes, constants, feeds, totals };
+}
+
+/** Takes the same samples from each tensor. */
+function samplesOf(batch: LossArguments, { start, size }: Run): LossArguments {
+  const slice = (tensor: Tensor) => (tensor.shape[0] === size ? tensor : tf.slice(tensor, start, size));
+  return mapTensors(batch, slice) as LossArguments;
+}
+
+/** Keeps the nesting of lists and records. */
+function mapTensors(value: unknown, map: (tensor: Tensor) => Tensor): unknown {
+  if (value === undefined) return undefined;
+  if (value instanceof tf.Tensor) return map(value);
+  if (Array.isArray(value)) return value.map((each) => mapTensors(each, map));
+  return Object.fromEntries(Object.entries(value as object).map(([name, each]) => [name, mapTensors(each, map)]));
 }

@@ -1,0 +1,87 @@
+/**
+ * Decides from its graph whether a custom loss is a mean over samples. The loss is traced for a batch and for one of
+ * twice the size. What doubles between the two traces, an axis or a constant, stands for the number of samples.
+ */
+import { elementsOf } from '../../engine/tensor.ts';
+import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../graph.ts';
+
+export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'> {
+  /** The arguments of the loss. */
+  feeds: readonly { value: ValueId }[];
+  /** The sum and the count of each term. */
+  totals: readonly ValueId[];
+}
+
+/** The power of the number of samples with which a value's elements grow: 1 for a sum, 0 for a mean, NaN for neither. */
+type Degree = number;
+
+const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
+
+/** Whether each total of a batch is the sum of those of its parts. */
+export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
+  const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
+  if (kernelsOf(single) !== kernelsOf(double)) return false;
+  const fromData = dependentsOf(single.nodes, single.feeds);
+  const degrees = new Map<ValueId, Degree>(single.feeds.map(({ value }) => [value, 0]));
+
+  const describe = (id: ValueId, twin: ValueId): Operand => {
+    const { shape } = single.values[id]!;
+    const doubled = double.values[twin]!.shape;
+    const growth = elementsOf(doubled) / elementsOf(shape);
+    const batchAxis = shape.findIndex((length, axis) => length !== doubled[axis]);
+    const degree = degrees.get(id) ?? degreeOfConstant(dataOf(single, id), dataOf(double, twin));
+    const isAggregate = fromData.has(id) && batchAxis < 0;
+    return { rank: shape.length, batchAxis, isAggregate, degree: growth === 1 || growth === 2 ? degree : NaN };
+  };
+  for (const [at, node] of single.nodes.entries()) {
+    const twin = double.nodes[at]!;
+    const inputs = inputsOf(node).map((id, index) => describe(id, inputsOf(twin)[index]!));
+    const { batchAxis } = describe(node.outputs[0]!, twin.outputs[0]!);
+    const degree =
+      node.kernel === 'Fill'
+        ? degreeOfConstant([node.attrs['value'] as number], [twin.attrs['value'] as number])
+        : degreeOfResult(node, inputs, batchAxis >= 0);
+    for (const id of node.outputs) degrees.set(id, degree);
+  }
+  return single.totals.every((id, at) => describe(id, double.totals[at]!).degree === 1);
+}
+
+interface Operand {
+  rank: number;
+  /** −1 if it has none. */
+  batchAxis: number;
+  /** It depends on the samples, but has no batch axis. */
+  isAggregate: boolean;
+  degree: Degree;
+}
+
+function degreeOfResult({ kernel, attrs }: Node, inputs: readonly Operand[], hasBatchAxis: boolean): Degree {
+  const [a, b] = inputs;
+  // A range as long as the batch numbers its samples.
+  if (a === undefined) return hasBatchAxis ? NaN : 0;
+  const aggregates = inputs.filter(({ isAggregate }) => isAggregate).length;
+  if (aggregates > 0 && hasBatchAxis) return NaN;
+  const reducesBatch = !hasBatchAxis && inputs.some(({ batchAxis }) => batchAxis >= 0);
+  if (reducesBatch) return a.degree + ({ Sum: 1, Mean: 0 }[kernel] ?? NaN);
+  const axes = [attrs['axis'] ?? attrs['dim'] ?? attrs['dims'] ?? []].flat() as number[];
+  const runsAlongBatch =
+    /^(Cum|Reverse|GatherV2|(Log)?Softmax$)/.test(kernel) &&
+    axes.some((axis) => (axis + a.rank) % a.rank === a.batchAxis);
+  if (runsAlongBatch) return NaN;
+  if (kernel === 'Multiply') return aggregates > 1 ? NaN : a.degree + b!.degree;
+  if (kernel === 'RealDiv') return b!.isAggregate ? NaN : a.degree - b!.degree;
+  if (inputs.some(({ degree }) => degree !== a.degree)) return NaN;
+  if (linearKernels.has(kernel)) return a.degree;
+  return aggregates === 0 && a.degree === 0 ? 0 : NaN;
+}
+
+function dataOf({ constants }: LossTrace, id: ValueId): ArrayLike<number> {
+  return constants.find(({ value }) => value === id)?.data ?? [];
+}
+
+/** Doubling is exact in floating point. */
+function degreeOfConstant(single: ArrayLike<number>, double: ArrayLike<number>): Degree {
+  const scalesBy = (factor: number) =>
+    single.length === double.length && Array.from(single).every((value, at) => factor * value === double[at]);
+  return [0, 1, -1].find((degree) => scalesBy(2 ** degree)) ?? NaN;
+}
