@@ -42,25 +42,3 @@ export type ReportedWarning = z.output<typeof reportedWarnings>[number];
 export function knownReason(reason: string): WarningReason {
   return Object.hasOwn(warningConditions, reason) ? (reason as WarningReason) : 'UnknownWarning';
 }
-
-interface JobSettings {
-  communication: {
-    algorithm: string;
-    quantization?: string | undefined;
-    gradientPrecision?: string | undefined;
-  };
-  device: string;
-  pods: number;
-}
-
-/** Describes the settings of a job that have no effect. Undefined if there are none. */
-export function ignoredSettings({ communication, device, pods }: JobSettings): string | undefined {
-  const messages: string[] = [];
-  if (device === 'gpu' && communication.algorithm !== 'Auto')
-    messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
-  if (communication.quantization !== undefined && pods === 1)
-    messages.push('communication.quantization has no effect with one pod, whose ranks exchange float32 gradients');
-  if (communication.quantization !== undefined && communication.gradientPrecision === 'BFloat16')
-    messages.push('communication.gradientPrecision has no effect beside communication.quantization; remove it');
-  return messages.join('. ') || undefined;
-}

@@ -1,8 +1,6 @@
 import { existsSync } from 'node:fs';
-import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { ignoredSettings } from '@hayate/crds/warnings.ts';
 import { describePadding, splitBatch } from '@hayate/crds/world-size.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { dryRunAtSize, dryRunJob } from './dry-run.ts';
@@ -44,7 +42,7 @@ export async function validate(
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
-      warnings.push(...clusterWarnings(job), ...settingsWithoutEffect(job));
+      warnings.push(...clusterWarnings(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);
@@ -84,12 +82,6 @@ function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });
   return problem === undefined ? [] : [`a cluster rejects this job unless its jobDefaults provide storage: ${problem}`];
-}
-
-function settingsWithoutEffect({ object }: Manifest): string[] {
-  const spec = trainingJobSpec.parse(object.spec);
-  const message = ignoredSettings({ ...spec, device: deviceOf(spec.workers), pods: spec.workers.replicas });
-  return message === undefined ? [] : [message];
 }
 
 function whyUnchecked(job: Manifest, configuration: readonly Configuration[]): string | undefined {

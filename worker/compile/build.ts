@@ -69,8 +69,7 @@ export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
-  const { quantization, gradientPrecision } = communication;
-  const sendsBFloat16 = gradientPrecision === 'BFloat16' && quantization === undefined;
+  const { quantization, gradientPrecision, algorithm } = communication;
   return {
     ...splitBatch(training.globalBatchSize, ranks.worldSize),
     seed: training.seed,
@@ -79,7 +78,8 @@ export function buildOptionsOf(
     bitsPerSecond: parseBitRate(communication.bandwidth),
     singleRank: ranks.worldSize === 1,
     maxSkippedSteps: training.maxSkippedSteps,
-    gradientType: sendsBFloat16 ? ('bf16' as const) : ('f32' as const),
+    algorithm,
+    gradientType: gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
     quantizedBits: quantization && quantizationBits[quantization],
     ranks,
     pod,
@@ -100,6 +100,8 @@ export interface CompiledTraining {
   captured: Graph;
   /** Human-readable notes on how the step was compiled. */
   notes: readonly string[];
+  /** See `Planner.ignoredSettings`. */
+  ignoredSettings: readonly string[];
   optimizer: OptimizerOptions;
   /** Human-readable notes on the time and memory cost of the optimizer options. */
   optimizerCosts: readonly string[];
@@ -192,7 +194,6 @@ export async function planTraining(
   const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
-  const isQuantizationIdle = request.quantizedBits !== undefined && planned.sharding.quantizedBits === undefined;
   return {
     ...planned,
     machine,
@@ -207,11 +208,11 @@ export async function planTraining(
       extraBytes: globalNormBytes,
     }),
     captured,
+    ignoredSettings: planner.ignoredSettings,
     notes: [
       ...describeLora(described.model),
       ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
-      ...(isQuantizationIdle ? ['communication.quantization has no effect, since no trained matrix crosses pods'] : []),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,

@@ -22,6 +22,8 @@ import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './r
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
+  /** `communication.algorithm`. */
+  algorithm?: string;
   compilation?: CompileOptions;
   /** Called for each strategy that is estimated. */
   onEstimate?: () => void;

@@ -12,7 +12,7 @@ import type { OptimizerOptions } from '../program/define.ts';
 import { type Speeds, secondsOfKernels } from './machine.ts';
 import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
-import { hasSeveralPods, type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
+import { type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
 import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
 import { lossAccumulatorOf } from './rewrites/micro-batches.ts';
@@ -36,7 +36,7 @@ export interface StepOptions {
    * to f32.
    */
   gradientType?: 'f32' | 'bf16';
-  /** See `communication.quantization`. With several pods, it needs the sharding `Optimizer` or `Hybrid`. */
+  /** See `communication.quantization`, and `gradientFormatOf` for where this and `gradientType` apply. */
   quantizedBits?: QuantizedBits | undefined;
   /** This and the following options fix a dimension of the `Strategy`, which the planner otherwise chooses. */
   forwardSegments?: number | undefined;
@@ -103,13 +103,12 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
+  const { gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
-  const sharding = plannedSharding(captured, kind, ranks, options.quantizedBits);
-  const { quantizedBits } = sharding;
+  const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
-  const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
@@ -138,18 +137,11 @@ export function segmentedStep(
 }
 
 /** What a kind of sharding divides among the ranks. */
-export function plannedSharding(
-  captured: Graph,
-  kind: ShardingKind,
-  ranks: PodRanks | undefined,
-  quantizedBits?: QuantizedBits,
-): PlannedSharding {
+export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
   if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
   const frozenShards = workingShards(kind, ranks);
   const weights = shardableWeights(captured, frozenShards > 1);
-  const sendsMatrices = hasSeveralPods(ranks) && captured.variables.some(({ name }) => weights.has(name));
-  const isQuantized = quantizedBits !== undefined && sendsMatrices;
-  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights, ...(isQuantized && { quantizedBits }) };
+  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights };
 }
 
 /** See `StepVariants.resetLoss`. */

@@ -126,6 +126,16 @@ describe('Planner', function () {
     await assert.rejects(plan({ budgetBytes: 2 ** 20, onCompile }), /smallest feasible budget is an estimated/);
   });
 
+  it('names the settings of communication that have no effect', async () => {
+    const ignoredOf = async (...job: Parameters<typeof plan>) => (await plan(...job)).ignoredSettings.join();
+    assert.equal(await ignoredOf({ quantizedBits: 4 }), '');
+    assert.match(await ignoredOf({ algorithm: 'TwoShot' }), /^communication\.algorithm has no effect on GPUs/);
+    assert.match(await ignoredOf({ quantizedBits: 4, gradientType: 'bf16' }), /^communication\.gradientPrecision/);
+    const model: TrainingProgram['model'] = (tf) =>
+      tf.sequential({ layers: [tf.layers.dense({ inputShape: [units], units, kernelConstraint: 'maxNorm' })] });
+    assert.match(await ignoredOf({ quantizedBits: 4 }, gpu, { ...program, model }), /without a trained matrix/);
+  });
+
   it('validates in micro-batches', async () => {
     const validated = { ...program, validation: { data: () => [] } };
     const evaluationWith = async (microBatches: number) =>

@@ -8,6 +8,7 @@ import { callProgram } from '../program/program-error.ts';
 import { checkSharding, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { Estimator } from './estimator.ts';
+import { gradientFormatOf } from './gradient-format.ts';
 import { type Machine, machineOf } from './machine.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
@@ -21,6 +22,7 @@ import { microBatchObstacle } from './rewrites/micro-batches.ts';
  * its plan. See choose-plan.ts for how they work together.
  */
 export class Planner {
+  /** With the gradient format that applies, instead of the requested one. */
   readonly request: PlanRequest;
   readonly target: PlanTarget;
   readonly traces: Traces;
@@ -32,6 +34,9 @@ export class Planner {
   readonly search: ShardingSearch;
   /** Why micro-batches are ruled out, if they are. */
   readonly microBatchObstacle: string | undefined;
+  /** Messages about the settings that have no effect, or not the requested one. */
+  readonly ignoredSettings: readonly string[];
+  readonly #requested: PlanRequest;
 
   /** Throws for any error in the program's model, loss, metrics or optimizer. */
   static async trace(given: PlanRequest, target: PlanTarget): Promise<Planner> {
@@ -47,9 +52,13 @@ export class Planner {
     return new Planner(request, target, { optimizer, training, evaluation, signatures, derived: new Map() });
   }
 
-  private constructor(request: PlanRequest, target: PlanTarget, traces: Traces) {
+  private constructor(requested: PlanRequest, target: PlanTarget, traces: Traces) {
     const { device = 'cpu', precision = 'float32' } = target.compiler?.settings ?? {};
+    const { ignored, ...format } = gradientFormatOf(requested, traces.training.graph, target);
+    const request = { ...requested, ...format };
+    this.#requested = requested;
     this.request = request;
+    this.ignoredSettings = [...ignoredAlgorithm(request, device), ...ignored];
     this.target = target;
     this.traces = traces;
     this.machine = machineOf(request, device === 'gpu' ? (target.gpu ?? defaultGpu) : undefined, precision);
@@ -68,8 +77,13 @@ export class Planner {
     const { gradientAccumulationSteps, ...options } = changes;
     const impliedByRanks = options.ranks && { singleRank: options.ranks.worldSize === 1 };
     const optimizer = { ...this.traces.optimizer, ...(gradientAccumulationSteps && { gradientAccumulationSteps }) };
-    return new Planner({ ...this.request, ...options, ...impliedByRanks }, target, { ...this.traces, optimizer });
+    return new Planner({ ...this.#requested, ...options, ...impliedByRanks }, target, { ...this.traces, optimizer });
   }
+}
+
+function ignoredAlgorithm({ algorithm = 'Auto' }: PlanRequest, device: Machine['device']): string[] {
+  if (device === 'cpu' || algorithm === 'Auto') return [];
+  return ['communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it'];
 }
 
 function microBatchObstacleOf(

@@ -139,7 +139,7 @@ describe('memory.sharding: Auto', function () {
     assert.partialDeepStrictEqual((await chosen({})).sharding, { kind: 'Optimizer', quantizedBits: 8 });
     const onePod = await chosen({ ranks: { worldSize: 2, ranksPerPod: 2 } });
     assert.equal(onePod.sharding.kind, 'None');
-    assert.match(onePod.notes.join('\n'), /communication\.quantization has no effect/);
+    assert.match(onePod.ignoredSettings.join(), /^communication\.quantization has no effect with one pod/);
   });
 
   it('does not shard a job whose time goes into computing, unless the link is slow', async () => {

@@ -172,7 +172,9 @@ async function predictOn(
     const planner = await Planner.trace(request, target);
     const planned = await planTraining(request, target, planner);
     let files: InputCheck = { skipped: [] };
-    const warnings = checksInputs ? [...paddingWarnings(context), ...splitWarnings(planned, context)] : [];
+    const warnings = checksInputs
+      ? [...paddingWarnings(context), ...splitWarnings(planned, context), ...planned.ignoredSettings]
+      : [];
     if (checksInputs) {
       onActivity('checking the inputs');
       const module = moduleFile(training.program, directory);

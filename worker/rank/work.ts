@@ -1,6 +1,6 @@
 import { setImmediate } from 'node:timers/promises';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
-import { ignoredSettings, type Warning } from '@hayate/crds/warnings.ts';
+import type { Warning } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates, type StartupPhase, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
@@ -174,9 +174,6 @@ class Attempt {
     this.#stopOnSigterm(group);
     await this.#failure.race(group.member.join());
     this.#joined.resolve(group);
-    const pods = config.worldSize / config.processesPerWorker;
-    const ignored = ignoredSettings({ ...config, pods });
-    if (config.rank === 0 && ignored !== undefined) this.#warn({ reason: 'SettingIgnored', message: ignored });
     // Compiling takes minutes. Only with Auto must it decide whether the weights span pods.
     if (config.memory.sharding === 'Full') this.#probed = requireSharedStorage(this.#context, group.member);
     this.#probed?.catch(this.#failure.fail);

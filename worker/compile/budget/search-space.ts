@@ -7,7 +7,7 @@ import type { OptimizerOptions } from '../../program/define.ts';
 import { ConfigurationError } from '../../program/program-error.ts';
 import type { StepOptions } from '../plan-step.ts';
 import type { PlanTarget } from '../plan-target.ts';
-import { hasSeveralPods, workingShards } from '../planned-sharding.ts';
+import { workingShards } from '../planned-sharding.ts';
 import { maxRecomputationLevel } from '../recomputation/select.ts';
 import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
@@ -30,18 +30,16 @@ const minShardedSegments = 16;
 const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
 
-/** Throws ConfigurationError if the requested sharding or quantization cannot work. */
-export function checkSharding(options: SearchOptions, { compiler }: PlanTarget): void {
-  const { sharding = 'Auto', quantizedBits, ranks } = options;
-  const isQuantized = quantizedBits !== undefined && hasSeveralPods(ranks);
-  if (isQuantized && (sharding === 'None' || sharding === 'Full'))
-    throw new ConfigurationError([`communication.quantization does not work with memory.sharding: ${sharding}`]);
-  const isSharded = sharding !== 'Auto' && sharding !== 'None';
-  if (compiler !== undefined || !(isSharded || isQuantized)) return;
-  const setting = isSharded ? `memory.sharding: ${sharding}` : 'communication.quantization';
+/** Throws ConfigurationError if the requested sharding cannot work. */
+export function checkSharding({ sharding = 'Auto' }: SearchOptions, { compiler }: PlanTarget): void {
+  if (compiler === undefined && sharding !== 'Auto' && sharding !== 'None')
+    throw needsXla(`memory.sharding: ${sharding}`);
+}
+
+export function needsXla(setting: string): ConfigurationError {
   const advice =
     'run `hayate install cpu` or `hayate install gpu` (Linux x64), use a worker image that has XLA, or omit the setting';
-  throw new ConfigurationError([`${setting} needs the XLA engine; ${advice}`], 'needsXla');
+  return new ConfigurationError([`${setting} needs the XLA engine; ${advice}`], 'needsXla');
 }
 
 /** The strategies of each sharding that the options allow. */
@@ -103,6 +101,6 @@ function allowedShardings({ sharding = 'Auto', ranks, quantizedBits }: SearchOpt
   if (shardableWeights(graph, true).size === 0) return ['None'];
   const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
   const withWorkingCopy: ShardingKind[] = hasTwoLevels ? ['Optimizer', 'Hybrid'] : ['Optimizer'];
-  if (quantizedBits !== undefined && hasSeveralPods(ranks)) return withWorkingCopy;
+  if (quantizedBits !== undefined) return withWorkingCopy;
   return ['None', ...withWorkingCopy, 'Full'];
 }

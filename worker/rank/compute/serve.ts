@@ -209,6 +209,9 @@ class Compute {
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
+    const ignored = compiled.ignoredSettings.join('. ');
+    if (config.rank === 0 && ignored !== '')
+      this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
     // In other precisions, plain attention is the only kind.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];

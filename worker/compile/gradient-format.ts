@@ -1,0 +1,40 @@
+import type { Graph } from '../graph/graph.ts';
+import { ConfigurationError } from '../program/program-error.ts';
+import { needsXla, type SearchOptions } from './budget/search-space.ts';
+import type { StepOptions } from './plan-step.ts';
+import type { PlanTarget } from './plan-target.ts';
+import { hasSeveralPods } from './planned-sharding.ts';
+import { shardableWeights } from './segments/all-gathers.ts';
+
+/** The format in which gradients travel. */
+export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quantizedBits'> {
+  /** Messages about the requested settings that have no effect. */
+  ignored: string[];
+}
+
+/**
+ * Decides which of `communication.quantization` and `communication.gradientPrecision` applies to a model on its ranks.
+ * The rest of the planner reads only the result.
+ * @throws ConfigurationError if quantization applies, but cannot work
+ */
+export function gradientFormatOf(requested: SearchOptions, graph: Graph, { compiler }: PlanTarget): GradientFormat {
+  const { gradientType = 'f32', quantizedBits, sharding, ranks, singleRank } = requested;
+  if (quantizedBits === undefined)
+    return { gradientType: singleRank ? 'f32' : gradientType, quantizedBits, ignored: [] };
+
+  const ignored =
+    gradientType === 'bf16'
+      ? ['communication.gradientPrecision has no effect beside communication.quantization; remove it']
+      : [];
+  const unquantized = (why: string): GradientFormat => ({
+    gradientType: 'f32',
+    quantizedBits: undefined,
+    ignored: [`communication.quantization has no effect ${why}`, ...ignored],
+  });
+  if (!hasSeveralPods(ranks)) return unquantized('with one pod, whose ranks exchange float32 gradients');
+  if (shardableWeights(graph, false).size === 0) return unquantized('without a trained matrix that can be sharded');
+  if (sharding === 'None' || sharding === 'Full')
+    throw new ConfigurationError([`communication.quantization does not work with memory.sharding: ${sharding}`]);
+  if (compiler === undefined) throw needsXla('communication.quantization');
+  return { gradientType: 'f32', quantizedBits, ignored };
+}
