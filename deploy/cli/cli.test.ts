@@ -237,18 +237,18 @@ describe('hayate @integration', () => {
     assert.partialDeepStrictEqual(JSON.parse(out), { batchSize: 32, atMinReplicas: { workers: 1, batchSize: 64 } });
   });
 
-  it('predicts scaling without benchmarking if --step-ms is given', async () => {
-    const options = ['--world-size', '1,8', '--bandwidth', '10Mbit/s', '--step-ms', '20', '--json'];
+  it('predicts scaling from a measured step', async () => {
+    const options = ['--world-size', '2,8', '--bandwidth', '10Mbit/s', '--step-ms', '20', '--json'];
     const { status, out, err } = await run('plan', manifest('small', 'steps'), ...options);
     assert.equal(status, 0, err);
     const { worlds } = JSON.parse(out) as { worlds: Record<string, number>[] };
     assert.deepEqual(
       worlds.map(({ worldSize }) => worldSize),
-      [1, 8],
+      [2, 8],
     );
-    const [single = {}, distributed = {}] = worlds;
-    assert.ok(Math.abs((single['seconds'] ?? 0) - 0.02) < 1e-9, out);
-    assert.ok((distributed['seconds'] ?? 0) > 0.02 && (distributed['ratio'] ?? 0) >= 1, out);
+    const [own = {}, larger = {}] = worlds;
+    assert.ok(Math.abs(own['computeSeconds']! - 0.02) < 1e-4, out);
+    assert.ok(larger['exposedSeconds']! > own['exposedSeconds']!, out);
   });
 
   it('reports the error and the manifest if a program cannot be planned', async () => {

@@ -154,10 +154,8 @@ function defineCommands(program: Command) {
       "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
         'nodeSelector or node affinity, or an H100. a100 is the model with 80 GB. After npx hayate install gpu, which ' +
         'needs no GPU, --gpu also compiles the step and reports the memory that XLA needs.',
-      'With --world-size, also predicts the step time, its lower bound and the exposed communication time. It plans ' +
-        'the sharding for each size, and says what would help a job that waits for the network. For a ' +
-        "single world size without sharding, prints the all-reduce schedule. The prediction keeps the job's per-worker batch size " +
-        'and assumes equally fast ranks.',
+      'With --world-size, also plans the job for other numbers of ranks, and predicts their throughput. That keeps ' +
+        "the job's batch size per rank, and assumes equally fast ranks.",
       'Exit status: 0 if all jobs could be planned, otherwise 2.',
     )
       .addArgument(files)
@@ -180,7 +178,7 @@ function defineCommands(program: Command) {
       .option('--latency <time>', 'link latency, such as 2ms (default: 50us)', seconds)
       .option(
         '--step-ms <n>',
-        'compute time per step (default: measured on this machine, or estimated for a GPU that it lacks)',
+        'measured compute time of a step of this job, for --world-size (default: estimated)',
         number('a positive number of milliseconds', (ms) => ms > 0),
       )
       .option('--verbose', 'also show what the memory is used for, other plans, and the largest batch that fits')

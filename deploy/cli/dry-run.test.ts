@@ -83,7 +83,7 @@ describe('dryRunJob @integration', () => {
     const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
     const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
     const before = process.cwd();
-    const options = { checksInputs: true };
+    const options = { kind: 'validate' } as const;
     const result = await dryRunJob(jobs[0] as Manifest, [], options, new AbortController().signal);
     assert.ok(!result.ok);
     assert.match(
@@ -104,7 +104,7 @@ describe('dryRunJob @integration', () => {
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'proxy' } };
     const text = JSON.stringify({ ...job, spec: { workers, training } });
     const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
-    const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
+    const result = await dryRunJob(jobs[0]!, [], { kind: 'validate' }, new AbortController().signal);
     assert.match(result.ok ? '' : result.problem, /cannot be loaded: OTHER /);
     rmSync(directory, { recursive: true });
   });
@@ -123,9 +123,9 @@ describe('dryRunJob @integration', () => {
     const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'weights' } };
     const text = JSON.stringify({ ...job, spec: { workers: { replicas: 1 }, training } });
     const { jobs } = readManifests([{ path: join(directory, 'job.json'), text }], () => true);
-    const result = await dryRunJob(jobs[0]!, [], { checksInputs: true }, new AbortController().signal);
+    const result = await dryRunJob(jobs[0]!, [], { kind: 'validate' }, new AbortController().signal);
     rmSync(directory, { recursive: true });
-    assert.deepEqual(result.ok ? result.skipped : result.problem, []);
+    assert.deepEqual(result.ok ? result.report.skipped : result.problem, []);
   });
 
   it('converts epochs to steps if the dataset size is known', async () => {
@@ -134,12 +134,12 @@ describe('dryRunJob @integration', () => {
       const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'epochs' } };
       const text = JSON.stringify({ ...job, spec: { workers: { replicas: 20 }, training } });
       const { jobs } = readManifests([{ path: 'job.json', text }], () => true);
-      return dryRunJob(jobs[0] as Manifest, [], { checksInputs: false }, new AbortController().signal);
+      return dryRunJob(jobs[0] as Manifest, [], { kind: 'plan' }, new AbortController().signal);
     };
     const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
     assert.ok(sized.ok && !endless.ok);
-    assert.match(predictionLines(sized.prediction).join('\n'), /for 170 updates/);
-    assert.match(detailLines(sized.prediction).join('\n'), /2 epochs in 170 steps/);
+    assert.match(predictionLines(sized.report).join('\n'), /for 170 updates/);
+    assert.match(detailLines(sized.report).join('\n'), /2 epochs in 170 steps/);
     assert.match(endless.problem, /training.epochs needs the size of the dataset/);
   });
 });

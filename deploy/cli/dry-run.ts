@@ -7,8 +7,8 @@ import { decodeData, sourceKey, type Configuration as Values } from '@hayate/loc
 import { containerVariables, inheritedVariables } from '@hayate/local/kubelet/inputs/environment.ts';
 import { filesOf, writeProgram } from '@hayate/local/kubelet/inputs/program-files.ts';
 import type { Pod } from '@hayate/local/kubelet/pod.ts';
-import { dryRun } from '@hayate/worker/inspect/dry-run.ts';
-import type { DryRunOptions } from '@hayate/worker/inspect/prediction.ts';
+import { type DryRunOutcome, dryRun } from '@hayate/worker/inspect/dry-run.ts';
+import type { DryRunTask } from '@hayate/worker/inspect/dry-run-thread.ts';
 import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
 import type { Configuration, Manifest } from './manifest.ts';
@@ -18,16 +18,15 @@ import { plainScreen, terminalScreen } from './progress/screen.ts';
 const warnAfterMs = 4000;
 
 /** Dry-runs a job with the environment variables and program files of its pod. Problems name the manifest. */
-export async function dryRunJob(
+export async function dryRunJob<Task extends DryRunTask>(
   job: Manifest,
   configuration: readonly Configuration[],
-  options: DryRunOptions,
+  task: Task,
   signal: AbortSignal,
-): ReturnType<typeof dryRun> {
+): Promise<DryRunOutcome<Task>> {
   const cwd = process.cwd();
   const request = {
     job: { name: job.name, namespace: job.namespace, spec: trainingJobSpec.parse(job.object.spec) },
-    options,
     cwd,
     volume: join(cwd, defaultDirectory, 'volume'),
   };
@@ -39,7 +38,7 @@ export async function dryRunJob(
     ...variablesOf(job, configuration),
     ...program.variables,
   };
-  using progress = showProgress(job.name, options.checksInputs ? /^tokenizing/ : /^(?!loading)/);
+  using progress = showProgress(job.name, task.kind === 'validate' ? /^tokenizing/ : /^(?!loading)/);
   let waiting: NodeJS.Timeout | undefined;
   const onRunning = (part: string | undefined) => {
     clearTimeout(waiting);
@@ -47,7 +46,7 @@ export async function dryRunJob(
     waiting = part === undefined ? undefined : setTimeout(() => progress.print([warning]), warnAfterMs);
   };
   try {
-    const result = await dryRun(request, env, { onRunning, onActivity: progress.onActivity }, signal);
+    const result = await dryRun(request, task, env, { onRunning, onActivity: progress.onActivity }, signal);
     return result.ok ? result : { ...result, problem: `${job.file}: ${job.name}: ${result.problem}` };
   } finally {
     clearTimeout(waiting);
@@ -56,10 +55,10 @@ export async function dryRunJob(
 }
 
 /** Dry-runs an elastic job as if it had shrunk to `replicas` workers. Problems do not name the manifest. */
-export async function dryRunAtSize(
+export async function dryRunAtSize<Task extends DryRunTask>(
   replicas: number,
-  ...[job, ...rest]: Parameters<typeof dryRunJob>
-): ReturnType<typeof dryRun> {
+  ...[job, ...rest]: Parameters<typeof dryRunJob<Task>>
+): Promise<DryRunOutcome<Task>> {
   const spec = { ...job.object.spec, workers: { ...job.object.spec.workers, replicas } };
   const result = await dryRunJob({ ...job, object: { ...job.object, spec } }, ...rest);
   return result.ok ? result : { ...result, problem: result.problem.replace(`${job.file}: ${job.name}: `, '') };

@@ -22,13 +22,13 @@ export async function validate(
     const lacking = whyUnchecked(job, configuration);
     // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
-    const tried = isTried ? await dryRunJob(job, configuration, { checksInputs: true }, signal) : undefined;
+    const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
     const unchecked = lacking ?? tried?.absentModel;
     if (tried?.ok === false && unchecked === undefined) {
       terminal.writeError(`${tried.problem}\n`);
       status = 2;
     } else {
-      const result = tried?.ok ? tried : undefined;
+      const result = tried?.ok ? tried.report : undefined;
       const missing = missingConfiguration(job, configuration).map(
         (name) => `it was checked without ${name}, which is not in these files`,
       );
@@ -68,7 +68,7 @@ async function reducedSizeWarnings(
   const maxPaddingSize = sizes.reduce((max, size) => (paddingAt(size) > paddingAt(max) ? size : max));
   const warnings: string[] = [];
   for (const size of new Set([minReplicas, maxPaddingSize])) {
-    const tried = await dryRunAtSize(size, job, configuration, { checksInputs: true }, signal);
+    const tried = await dryRunAtSize(size, job, configuration, { kind: 'validate' }, signal);
     const atSize = `on ${count(size, 'worker')}, which workers.minReplicas allows`;
     const waste = describePadding(training.globalBatchSize, size * processesPerWorker);
     if (!tried.ok) warnings.push(`the job cannot run ${atSize}: ${tried.problem}`);
@@ -78,7 +78,7 @@ async function reducedSizeWarnings(
 }
 
 /** The pods of a local cluster share all files, and only a cluster knows its administrator's defaults. */
-function clusterWarnings({ name, namespace, object }: Manifest): string[] {
+export function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });
   return problem === undefined ? [] : [`a cluster rejects this job unless its jobDefaults provide storage: ${problem}`];

@@ -105,7 +105,10 @@ describe('hayate plan --gpu without the plugin', () => {
   it('gives an estimate that says so, and predicts scaling from the compute time of that GPU', async () => {
     const { stdout } = await plan(bare, '--verbose --gpu RTX-4090 --world-size 2,4', ...small);
     assert.match(stdout, /device +rtx4090 with 23.0 GiB, .*not compiled: run npx hayate install gpu/);
-    assert.match(stdout, /predicted peak per worker \(an estimate\)[^]*budget +20.7 GiB[^]*estimated for the rtx4090/);
+    assert.match(
+      stdout,
+      /predicted peak per worker \(an estimate\)[^]*budget +20.7 GiB[^]*compute times are estimated/,
+    );
   });
 
   it('fits Qwen3.5 9B with LoRA and 4,096 tokens into 40 GiB @long', async () => {

@@ -52,7 +52,7 @@ describe('the sources of a built-in program', function () {
       const training = await read(program.data);
       const trainingRows = takeInputs('rows');
       const validation = await read(program.validation?.data);
-      const digests = { trainingRows, validationRows: takeInputs('rows'), split: takeInputs('split') };
+      const digests = { trainingRows, validationRows: takeInputs('rows') };
       const lines = [...scope.summaries.values()].map(({ message }) => message);
       return { program, training, validation, digests, lines };
     } finally {
@@ -146,7 +146,6 @@ describe('the sources of a built-in program', function () {
     const sorted = (samples: { y: Int32Array }[]) => labelsOf(samples).split(' ').sort();
     for (const split of ['training', 'validation'] as const)
       assert.deepEqual(sorted(thrice[split]), sorted([...once[split], ...once[split], ...once[split]]));
-    assert.deepEqual([once.digests.split === '', thrice.digests.split === ''], [true, false]);
     assert.doesNotMatch(thrice.lines.join(), /also in the training data/);
   });
 

@@ -86,9 +86,9 @@ export function buildOptionsOf(
   };
 }
 
-/** The samples of a step of `worldSize` ranks. `hayate plan` also times the padded step of one rank alone. */
+/** The samples of a step of `worldSize` ranks. */
 export function globalBatchSizeOf({ batchSize, paddingSamples = 0 }: BuildRequest, worldSize: number): number {
-  return Math.max(batchSize, batchSize * worldSize - paddingSamples);
+  return batchSize * worldSize - paddingSamples;
 }
 
 /** A compiled training program. */

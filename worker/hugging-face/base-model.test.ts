@@ -30,7 +30,10 @@ describe('a checkpoint that refers to its base model @integration', function () 
   afterEach(() => rmSync(root, { recursive: true }));
   const lora = { rank: 2, targetModules: 'all-linear' } as const;
   const job = { namespace: 'default', name: 'first' };
-  const context = () => ({ program: '/', earlier: { directory: root, job, exportsModel: false } });
+  const context = () => ({
+    program: '/',
+    earlier: { directory: root, job: { ...job, uid: 'next' }, exportsModel: false },
+  });
 
   function copyOf(name: string): string {
     cpSync(fixture(name), join(root, 'base'), { recursive: true });

@@ -1,35 +1,48 @@
 import { parentPort, workerData } from 'node:worker_threads';
 import { allowMissingWeights } from '../hugging-face/from-pretrained.ts';
-import { type DryRunReport, type DryRunRequest, predict } from './predict.ts';
-import { DryRunError } from './prediction.ts';
+import type { DryRun } from './local-job.ts';
+import { predict } from './predict.ts';
+import { DryRunError, type DryRunRequest, type PlanOptions, type Prediction } from './prediction.ts';
+import { type Validation, validateJob } from './validate.ts';
 
-export type DryRunResult = ({ ok: true } & DryRunReport) | { ok: false; problem: string };
+export type DryRunTask = { kind: 'validate' } | ({ kind: 'plan' } & PlanOptions);
+
+/** By the kind of task. */
+export interface DryRunReports {
+  validate: Validation;
+  plan: Prediction;
+}
+
+export type DryRunResult<Report> = { ok: true; report: Report } | { ok: false; problem: string };
 
 /**
  * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the
  * console, messages arrive while this thread is busy.
  */
-export type DryRunMessage = { running: string | undefined } | { activity: string } | { result: DryRunResult };
+export type DryRunMessage<Report = unknown> =
+  | { running: string | undefined }
+  | { activity: string }
+  | { result: DryRunResult<Report> };
 
 const post = (message: DryRunMessage) => parentPort?.postMessage(message);
 
-async function finish(result: DryRunResult): Promise<void> {
+async function finish(result: DryRunResult<unknown>): Promise<void> {
   // The parent terminates this thread once it receives the result, so flush the program's output first.
   for (const stream of [process.stdout, process.stderr]) await new Promise((done) => stream.write('', done));
   post({ result });
 }
 
-const request = workerData as DryRunRequest;
-if (!request.options.checksInputs) allowMissingWeights();
+const { request, task } = workerData as { request: DryRunRequest; task: DryRunTask };
+const run: DryRun = {
+  ...request,
+  env: process.env,
+  onRunning: (running) => post({ running }),
+  onActivity: (activity) => post({ activity }),
+};
+if (task.kind === 'plan') allowMissingWeights();
 
 try {
-  const report = await predict(
-    request,
-    process.env,
-    (running) => post({ running }),
-    (activity) => post({ activity }),
-  );
-  await finish({ ok: true, ...report });
+  await finish({ ok: true, report: task.kind === 'plan' ? await predict(run, task) : await validateJob(run) });
 } catch (error) {
   if (!(error instanceof DryRunError)) throw error;
   await finish({ ok: false, problem: error.message });

@@ -2,46 +2,48 @@ import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { isAbsolute, join } from 'node:path';
 import { Worker } from 'node:worker_threads';
-import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import { answeringQuestions } from '../hub/rank0.ts';
 import { describeFolder } from '../hugging-face/model-source.ts';
 import { withLocation } from '../program/error-location.ts';
 import { textOf } from '../program/program-error.ts';
-import { resolveLocation } from '../storage/location.ts';
-import type { DryRunMessage, DryRunResult } from './dry-run-thread.ts';
-import type { DryRunRequest, OnActivity, OnRunning } from './predict.ts';
+import type { DryRunMessage, DryRunReports, DryRunResult, DryRunTask } from './dry-run-thread.ts';
+import type { DryRunListeners } from './local-job.ts';
+import { type DryRunRequest, earlierModelRequestOf } from './prediction.ts';
 
 /** `absentModel` says why an earlier job's model, or one in S3, cannot be read here. The workers may still have it. */
-export type DryRunOutcome = DryRunResult & { absentModel?: string | undefined };
+export type DryRunOutcome<Task extends DryRunTask> = DryRunResult<DryRunReports[Task['kind']]> & {
+  absentModel?: string | undefined;
+};
 
 /**
- * Loads a job's program, builds its model and predicts its memory. Runs in a separate thread, because a program may
+ * Validates or plans a job. Runs in a separate thread, because a program may
  * loop forever or call process.exit. Changes the working directory until it returns, so calls must not overlap.
  * @param env the environment of a worker
  * @throws the reason of `signal` if it aborts
  */
-export async function dryRun(
+export async function dryRun<Task extends DryRunTask>(
   request: DryRunRequest,
+  task: Task,
   env: NodeJS.ProcessEnv,
-  { onRunning, onActivity }: { onRunning: OnRunning; onActivity: OnActivity },
+  { onRunning, onActivity }: DryRunListeners,
   signal: AbortSignal,
-): Promise<DryRunOutcome> {
+): Promise<DryRunOutcome<Task>> {
   signal.throwIfAborted();
   const cwd = process.cwd();
   // Like a worker, the program runs in an empty working directory.
   using directory = mkdtempDisposableSync(join(tmpdir(), 'hayate-dry-run-'));
   process.chdir(directory.path);
   const models = new LocalModels(request);
-  const options = { workerData: request, env, stdout: true, execArgv: ['--no-warnings'] };
+  const options = { workerData: { request, task }, env, stdout: true, execArgv: ['--no-warnings'] };
   const thread = answeringQuestions(models, () => new Worker(new URL('./dry-run-thread.ts', import.meta.url), options));
   // Keeps the program's output out of --json output.
   thread.stdout.pipe(process.stderr);
   try {
-    return await new Promise<DryRunOutcome>((resolve, reject) => {
+    return await new Promise<DryRunOutcome<Task>>((resolve, reject) => {
       const fail = (reason: string) => resolve({ ok: false, problem: `the program ${reason}` });
       signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-      thread.on('message', (message: DryRunMessage) => {
+      thread.on('message', (message: DryRunMessage<DryRunReports[Task['kind']]>) => {
         if ('result' in message) resolve({ ...message.result, absentModel: models.absent });
         else if ('activity' in message) onActivity(message.activity);
         else onRunning(message.running);
@@ -60,9 +62,8 @@ class LocalModels {
   absent: string | undefined;
   readonly #request: EarlierModelRequest;
 
-  constructor({ job: { name, namespace, spec }, volume }: DryRunRequest) {
-    const directory = resolveLocation(volume, spec.checkpoint.directory);
-    this.#request = { directory, job: { name, namespace, uid: 'dry-run' }, exportsModel: !onlyEvaluates(spec) };
+  constructor(request: DryRunRequest) {
+    this.#request = earlierModelRequestOf(request);
   }
 
   async describeFolder(name: string): Promise<string> {

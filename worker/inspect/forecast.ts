@@ -1,12 +1,13 @@
 import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
+import { scaled } from '../communication/schedule/predict-step.ts';
 import { fewerPods, fewestRanks, largestBatchSize, withInt4 } from '../compile/alternatives.ts';
 import { type Candidate, describeCandidate, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
 import type { Planner } from '../compile/planner.ts';
 import { timeOfUpdate } from '../compile/update-operations.ts';
-import type { Forecast, TradeOff } from './prediction.ts';
+import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
 /** Memory limits a job whose plan takes this much longer to compute than the fastest plan would. */
 const minMemorySlowdown = 1.1;
@@ -41,6 +42,37 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
     budgetBytes: deviceBytes < Infinity ? deviceBytes : undefined,
     podMemoryBytes: request.pod?.memoryBytes,
   };
+}
+
+/**
+ * Plans the job for each world size, as its workers would.
+ * @throws DryRunError if a world size does not fill its nodes
+ */
+export async function predictScaling(planner: Planner, own: Forecast, options: ScalingOptions): Promise<Scaling> {
+  const { worldSizes, ranksPerNode = planner.machine.ranksPerPod, stepSeconds } = options;
+  const { gradientAccumulationSteps: steps } = own;
+  const computeFactor = stepSeconds === undefined ? 1 : (steps * stepSeconds) / own.computeSeconds;
+  const worlds = await Array.fromAsync(worldSizes, async (worldSize) => {
+    if (worldSize > ranksPerNode && worldSize % ranksPerNode > 0)
+      throw new DryRunError(`a world size of ${worldSize} does not fill nodes of ${ranksPerNode} ranks`);
+    const ranks = { worldSize, ranksPerPod: Math.min(worldSize, ranksPerNode) };
+    const { search, estimator, machine, request } = planner.with({ ranks });
+    const { strategy, deviceBytes } = await search.choose(machine.deviceBytes);
+    const terms = (await estimator.updates(strategy)).map(({ weight, update }) => ({
+      weight,
+      update: { ...update, operations: scaled(update.operations, computeFactor) },
+    }));
+    const time = timeOfUpdate(terms, machine);
+    const samplesPerSecond = (worldSize * request.batchSize * steps) / updateSeconds(time);
+    return {
+      worldSize,
+      ...time,
+      samplesPerSecond,
+      sharding: strategy.sharding,
+      fits: deviceBytes <= machine.deviceBytes,
+    };
+  });
+  return { isMeasured: stepSeconds !== undefined, ranksPerNode, worlds };
 }
 
 /** Estimates the plans between the fastest and the smallest, and the largest batch within the budget. */

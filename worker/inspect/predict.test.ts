@@ -7,17 +7,17 @@ import { planTraining } from '../compile/build.ts';
 import { choosePlan } from '../compile/choose-plan.ts';
 import { estimatedTarget, outputBytes, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
-import { type Engine, hostFloat32 } from '../engine/engine.ts';
+import { hostFloat32 } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { extendEngine, openTestEngine } from '../engine/testing/test-engines.ts';
 import { fixture, readSafetensors } from '../hugging-face/testing/fine-tune.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { everything, plain } from '../step/testing/small-programs.ts';
 import { predictTradeOff } from './forecast.ts';
-import { predict, predictMemory, splitWarnings, timeStep } from './predict.ts';
-import type { DryRunOptions } from './prediction.ts';
+import type { DryRun } from './local-job.ts';
+import { predict, predictMemory } from './predict.ts';
+import { splitWarnings, validateJob } from './validate.ts';
 
 describe('predict, for a fine-tuning job whose data is not on this machine @integration', function () {
   this.timeout(120_000);
@@ -25,15 +25,14 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   beforeEach(() => (folder = mkdtempSync(join(tmpdir(), 'hayate-predict-'))));
   afterEach(() => rmSync(folder, { recursive: true }));
 
-  async function dryRun(
+  function jobOf(
     builtin: string,
     model: string,
-    more: object,
-    fields: object,
-    options: DryRunOptions,
+    more = {},
+    fields = {},
     variables = {},
     precision = 'Float32',
-  ) {
+  ): DryRun {
     cpSync(fixture(model), folder, { recursive: true });
     cpSync(fixture('llama3/tokenizer.json'), join(folder, 'tokenizer.json'));
     const parameters = { model: folder, data: join(folder, 'absent.jsonl'), ...more };
@@ -41,7 +40,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const spec = trainingJobSpec.parse({ workers: { replicas: 2 }, training, ...fields });
     const job = { name: 'job', namespace: 'default', spec };
     const env = { ...process.env, HAYATE_ENGINE: undefined, ...variables };
-    return await predict({ job, options, cwd: folder, volume: folder }, env, () => {});
+    return { job, cwd: folder, volume: folder, env, onRunning() {}, onActivity() {} };
   }
   const qlora = { quantization: 'nf4', lora: { rank: 1, targetModules: ['o_proj'] } };
 
@@ -50,9 +49,15 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     ['text-classification', 'bert'],
   ] as const)
     it(`validates ${builtin}`, async () => {
-      const { skipped } = await dryRun(builtin, model, {}, {}, { checksInputs: true });
+      const { skipped } = await validateJob(jobOf(builtin, model));
       assert.match(skipped.join(), /^its data was not checked: ENOENT/);
     });
+
+  it('accepts the loss of dpo if the ranks do not divide the batch', async () => {
+    const run = jobOf('dpo', 'qwen3');
+    run.job.spec.training.globalBatchSize = 3;
+    assert.match((await validateJob(run)).warnings.join(), /^padding fills 1 of the 4 places/);
+  });
 
   it('checks and counts the validation data too', async () => {
     const write = (name: string, labels: number[]) => {
@@ -61,7 +66,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     };
     const validate = (labels: number[]) => {
       const files = { data: write('a.jsonl', [0, 1]), validationData: write('b.jsonl', labels) };
-      return dryRun('text-classification', 'bert', files, {}, { checksInputs: true });
+      return validateJob(jobOf('text-classification', 'bert', files));
     };
     assert.match((await validate([0, 1, 1])).data![1]!.message, /^validation data: 3 rows/);
     await assert.rejects(validate([0, 2]), /label of the validation data has '2'/);
@@ -70,36 +75,32 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 
   it('plans without absent data, but not with invalid data', async () => {
     const data = { path: join(folder, 'a.jsonl'), columns: { text: 'body' } };
-    const plan = () => dryRun('causal-lm', 'qwen3', { data, sequenceLength: 8 }, {}, { checksInputs: false });
+    const plan = () => predict(jobOf('causal-lm', 'qwen3', { data, sequenceLength: 8 }), {});
     await plan();
     writeFileSync(data.path, '{"text": "a"}');
     await assert.rejects(plan(), /columns.text is body, but/);
   });
 
   it('tells a glob in a missing directory from one that matches nothing', async () => {
-    const validate = (glob: string) => dryRun('dpo', 'qwen3', { data: join(folder, glob) }, {}, { checksInputs: true });
+    const validate = (glob: string) => validateJob(jobOf('dpo', 'qwen3', { data: join(folder, glob) }));
     assert.match((await validate('absent/*.jsonl')).skipped.join(), /^its data was not checked: ENOENT/);
     await assert.rejects(validate('*.jsonl'), /no data files match/);
   });
 
   it('accepts what needs XLA if the CPU plugin is installed @native', async () => {
-    const scaling = { worldSizes: [4], stepSeconds: 1 };
-    const options = { checksInputs: true, scaling };
-    const { prediction } = await dryRun('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }, options);
-    assert.equal(prediction.sharding, 'Full');
-    assert.equal(prediction.scaling?.worlds.length, 1);
+    const { warnings } = await validateJob(jobOf('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }));
+    assert.deepEqual(warnings, []);
   });
 
   it('estimates what needs XLA on a machine without it, and says that it cannot run there', async () => {
     const withoutXla = { XDG_CACHE_HOME: folder };
     const validate = (more: object, fields: object, variables: object) =>
-      dryRun('causal-lm', 'qwen3', more, fields, { checksInputs: true }, variables);
+      validateJob(jobOf('causal-lm', 'qwen3', more, fields, variables));
     for (const [more, fields] of [
       [qlora, {}],
       [{}, { memory: { sharding: 'Full' } }],
     ] as const) {
-      const { prediction, warnings } = await validate(more, fields, withoutXla);
-      assert.equal(prediction.engine, undefined);
+      const { warnings } = await validate(more, fields, withoutXla);
       assert.match(
         warnings.join(),
         /cannot run on this machine yet: .* needs the XLA engine; run `hayate install cpu`/,
@@ -109,22 +110,13 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   });
 
   it('predicts a sharded job from the bytes that it sends', async () => {
-    const scaling = { worldSizes: [2], stepSeconds: 1 };
+    const scaling = { worldSizes: [2], stepSeconds: 1e-3 };
     const link = { bitsPerSecond: 8, latencySeconds: 0 };
     const workers = { replicas: 2, resourceName: 'nvidia.com/gpu' };
     const fields = { workers, memory: { sharding: 'Full' }, checkpoint: { directory: 's3://bucket/training' } };
-    const { prediction } = await dryRun(
-      'causal-lm',
-      'qwen3',
-      {},
-      fields,
-      { checksInputs: false, scaling, link },
-      {},
-      'BFloat16',
-    );
-    assert.equal(prediction.scaling?.gradientBytes, 4 * prediction.parameters);
+    const prediction = await predict(jobOf('causal-lm', 'qwen3', {}, fields, {}, 'BFloat16'), { scaling, link });
     // At a byte per second: half of each float32 gradient and of each bfloat16 weight, and padding and vectors.
-    const { seconds, sharding } = prediction.scaling.worlds[0]!;
+    const { exposedSeconds: seconds, sharding } = prediction.scaling!.worlds[0]!;
     assert.ok(
       sharding === 'Full' && Math.floor(seconds / prediction.parameters) === 3,
       `${seconds} s for ${prediction.parameters}`,
@@ -135,8 +127,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const forecastOn = async (bandwidth: string, nodeSelector = {}) => {
       const workers = { replicas: 2, resourceName: 'nvidia.com/gpu', template: { spec: { nodeSelector } } };
       const fields = { workers, communication: { bandwidth } };
-      const options = { checksInputs: false };
-      return (await dryRun('causal-lm', 'qwen3', {}, fields, options, { XDG_CACHE_HOME: folder })).prediction;
+      return await predict(jobOf('causal-lm', 'qwen3', {}, fields, { XDG_CACHE_HOME: folder }), {});
     };
     assert.partialDeepStrictEqual(await forecastOn('1Mbit/s'), {
       gpu: { name: 'h100', isAssumed: true },
@@ -153,7 +144,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {
     const workers = { replicas: 1, resourceName: 'nvidia.com/gpu' };
-    const { prediction } = await dryRun('dpo', 'qwen3', qlora, { workers }, { checksInputs: true });
+    const prediction = await predict(jobOf('dpo', 'qwen3', qlora, { workers }, { XDG_CACHE_HOME: folder }), {});
     const stored = Object.values(await readSafetensors(fixture('qwen3/model.safetensors')));
     assert.equal(prediction.parameters, 2 * (24 + 8));
     assert.equal(
@@ -195,42 +186,6 @@ describe('predictMemory', () => {
     ];
     assert.equal(two.baseBytes - one.baseBytes, 4 * one.parameters);
     assert.ok(two.peakBytes - one.peakBytes >= 4 * one.parameters, 'a gradient buffer');
-  });
-});
-
-describe('timeStep', () => {
-  it('returns the fastest of several steps and frees all engine memory', async () => {
-    const engine = await openEngine('wasm');
-    const program = await loadBuiltin('mnist');
-    const request = {
-      engine,
-      program,
-      parameters: parseParameters(program, {}),
-      batchSize: 4,
-      seed: 1,
-      recycling: true,
-    };
-    let reads = 0;
-    // This clock accelerates with each read, so the first step is the fastest.
-    const seconds = await timeStep(request, () => (reads++) ** 2);
-    assert.ok(seconds > 0 && seconds < 0.1, `${seconds}`);
-    assert.equal(engine.liveBytes(), 0);
-    engine.dispose();
-  });
-
-  it('is not misled by an asynchronous engine that completes two steps at once @native', async () => {
-    const xla = await openTestEngine('xla');
-    let nowMs = 0;
-    const run: Engine['run'] = (call, inputs) => {
-      nowMs += 10;
-      return xla.run(call, inputs);
-    };
-    const transfers = { arrived: () => false, wait: (transfer: number) => xla.transfers?.wait(transfer) };
-    const engine = extendEngine(xla, { run, transfers });
-    const request = { engine, program: plain, parameters: {}, batchSize: 4, seed: 1, recycling: true };
-    const seconds = await timeStep(request, () => nowMs);
-    xla.dispose();
-    assert.ok(Math.abs(seconds - 0.01) < 0.001, `${seconds}`);
   });
 });
 

@@ -1,15 +1,29 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
-import type { PredictedWorld } from '../communication/schedule/predict-world.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import type { FewerPods } from '../compile/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
 import type { LinkOverrides } from '../compile/machine.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
+import { resolveLocation } from '../storage/location.ts';
 
-export interface DryRunOptions {
-  /** Whether to check the first batch and the initial weights. */
-  checksInputs: boolean;
+export interface DryRunRequest {
+  job: { name: string; namespace: string; spec: TrainingJobSpec };
+  /** Base for a relative program path. */
+  cwd: string;
+  /** Absolute path of the checkpoint volume, for the models of earlier jobs. */
+  volume: string;
+}
+
+export function earlierModelRequestOf({ job: { name, namespace, spec }, volume }: DryRunRequest): EarlierModelRequest {
+  const directory = resolveLocation(volume, spec.checkpoint.directory);
+  return { directory, job: { name, namespace, uid: 'dry-run' }, exportsModel: !onlyEvaluates(spec) };
+}
+
+export interface PlanOptions {
   /** Plans for this GPU, whatever the job requests and this machine has. */
   gpu?: GpuModel | undefined;
   /** Replaces figures of the job's link. */
@@ -68,8 +82,9 @@ export interface Prediction {
   optimizerCosts: readonly string[];
   /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. Only if verbose. */
   stockPeakBytes?: number;
-  /** Unset if only the inputs are checked. */
-  forecast?: Forecast;
+  forecast: Forecast;
+  /** Settings without an effect, and why the job cannot run on this machine. */
+  warnings: readonly string[];
   /** Only if verbose. */
   tradeOff?: TradeOff;
   /** Set if requested in the options. */
@@ -108,22 +123,21 @@ export interface ScalingOptions {
   worldSizes: readonly number[];
   /** Defaults to `workers.processesPerWorker`. */
   ranksPerNode?: number | undefined;
-  /** Compute time of one rank per step. By default it is estimated for `Prediction.gpu`, or else measured. */
+  /** The measured compute time of a step of the job. The cost model's compute times are scaled to agree with it. */
   stepSeconds: number | undefined;
 }
 
-/** Predicted step times for other world sizes at a fixed per-rank batch size (weak scaling). */
+/** The job at other world sizes, with the same batch size per rank (weak scaling). */
 export interface Scaling {
-  options: ScalingOptions & { bitsPerSecond: number; latencySeconds: number };
-  /** Compute time of one rank per step. */
-  computeSeconds: number;
-  gradientBytes: number;
-  /** Steps per update. `worlds` describes a whole update. */
-  gradientAccumulationSteps: number;
-  /** Layer of each variable, by variable index. */
-  layerOf: readonly number[];
+  isMeasured: boolean;
+  ranksPerNode: number;
   /** `fits` is false if even the smallest plan exceeds the memory budget. */
-  worlds: readonly (PredictedWorld & { sharding: ShardingKind; fits: boolean })[];
+  worlds: readonly (UpdateTime & {
+    worldSize: number;
+    samplesPerSecond: number;
+    sharding: ShardingKind;
+    fits: boolean;
+  })[];
 }
 
 /** An error in the job or its program, with a message for the user. */

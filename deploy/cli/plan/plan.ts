@@ -4,6 +4,7 @@ import { CommandError } from '../command-error.ts';
 import { dryRunAtSize, dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
+import { clusterWarnings } from '../validate.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
 /**
@@ -21,7 +22,7 @@ export async function plan(
   const stepSeconds = stepMs === undefined ? undefined : stepMs / 1000;
   for (const job of command.jobs) {
     const options = {
-      checksInputs: false,
+      kind: 'plan' as const,
       gpu: command.gpu,
       link: { bitsPerSecond, localBitsPerSecond, latencySeconds },
       isVerbose: command.verbose,
@@ -29,14 +30,14 @@ export async function plan(
     };
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) throw new CommandError('BadInput', result.problem);
-    const { prediction } = result;
+    const prediction = { ...result.report, warnings: [...result.report.warnings, ...clusterWarnings(job)] };
     const { checkpoint, workers } = trainingJobSpec.parse(job.object.spec);
     const keep = checkpointsInPod(checkpoint);
     const { replicas, minReplicas = replicas } = workers;
     const briefly = { ...options, isVerbose: false, scaling: undefined };
     const atMinimum =
       minReplicas < replicas ? await dryRunAtSize(minReplicas, job, command.configuration, briefly, signal) : undefined;
-    const minimum = atMinimum && (atMinimum.ok ? atMinimum.prediction : atMinimum.problem);
+    const minimum = atMinimum && (atMinimum.ok ? atMinimum.report : atMinimum.problem);
     const lines = command.json
       ? [JSON.stringify(predictionEvent(prediction, keep, minimum))]
       : [...predictionLines(prediction, keep, minimum), ''];

@@ -27,6 +27,20 @@ const onCpu: Prediction = {
   choices: [],
   optimizerCosts: [],
   stockPeakBytes: 400 * mib,
+  warnings: [],
+  forecast: {
+    computeSeconds: 1,
+    exposedSeconds: 0,
+    gradientAccumulationSteps: 1,
+    limit: 'computation',
+    bitsPerSecond: 25e9,
+    isBandwidthAssumed: true,
+    advice: undefined,
+    fewerPods: undefined,
+    strategy: 'no recomputation',
+    budgetBytes: undefined,
+    podMemoryBytes: undefined,
+  },
 };
 const onGpu: Prediction = { ...onCpu, engine: 'xla', settings: { device: 'gpu', precision: 'tf32' } };
 
@@ -45,6 +59,16 @@ describe('predictionLines', () => {
     assert.match(shown, /predicted peak per worker \(an estimate\)/);
     assert.match(shown, /budget {4}128 MiB, which fits about 40 samples per worker/);
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
+  });
+
+  it('shows a row for each world size, and which sizes are of no use', () => {
+    const world = (worldSize: number, samplesPerSecond: number, fits = true) =>
+      ({ worldSize, computeSeconds: 1, exposedSeconds: 0.5, samplesPerSecond, sharding: 'Hybrid', fits }) as const;
+    const worlds = [world(1, 99, false), world(2, 40), world(4, 32)];
+    assert.match(
+      text({ ...onCpu, scaling: { isMeasured: true, ranksPerNode: 1, worlds } }),
+      /--step-ms[^]* 4 +1\.50 s +500 ms +32 +Hybrid\n +With 1 worker, no plan fits .*\n +4 workers train no faster than 2\.$/,
+    );
   });
 
   it('shows what the padding wastes', () => {
@@ -69,7 +93,7 @@ describe('predictionLines', () => {
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
       '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
     ]);
-    assert.deepEqual(predictionLines(onCpu), [
+    assert.deepEqual(predictionLines(onCpu).slice(-3), [
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
       '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded data',
       '  accuracy  times are estimates; --verbose shows details and other plans',
@@ -130,6 +154,8 @@ describe('predictionLines', () => {
 describe('predictionEvent', () => {
   it('has null for an unavailable engine', () => {
     assert.deepEqual(predictionEvent({ ...onGpu, engine: undefined }), {
+      forecast: onCpu.forecast,
+      warnings: [],
       event: 'planned',
       job: 'vgg',
       namespace: 'default',

@@ -2,19 +2,19 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
-import { formatBytes, formatPercent } from '@hayate/worker/format.ts';
-import type { Prediction, TradeOff } from '@hayate/worker/inspect/prediction.ts';
-import { count, memoryRequest } from '../format.ts';
-import { scalingEvents, scalingLines } from './scaling-report.ts';
+import { formatBytes, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
+import { count, memoryRequest, table } from '../format.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
 export function predictionLines(prediction: Prediction, keep = 0, minimum?: MinimumSize): string[] {
-  const { forecast, scaling, tradeOff, batchSize, ranks, workers, gpu } = prediction;
+  const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
   return [
-    ...(forecast === undefined ? [] : summaryLines(prediction, forecast)),
+    ...summaryLines(prediction, forecast),
+    ...prediction.warnings.map((warning) => row('warning', warning)),
     ...(minimum === undefined ? [] : [row('minimum', minimumSizeText(minimum))]),
     ...(padding === undefined ? [] : [row('padding', padding)]),
     row(
@@ -26,7 +26,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
       `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded data`,
     ),
     ...(tradeOff === undefined ? [row('accuracy', accuracyText(prediction))] : ['', ...detailLines(prediction)]),
-    ...(scaling === undefined ? [] : ['', ...scalingLines(scaling, batchSize, noun, gpu?.name)]),
+    ...(scaling === undefined ? [] : ['', ...scalingLines(scaling, batchSize, noun)]),
   ];
 }
 
@@ -34,6 +34,31 @@ function accuracyText({ engine, gpu }: Prediction): string {
   const compiling = gpu && !gpu.isAssumed ? ' (npx hayate install gpu compiles it, and needs no GPU)' : '';
   const estimates = engine === undefined ? `times and memory are estimates${compiling}` : 'times are estimates';
   return `${estimates}; --verbose shows details and other plans`;
+}
+
+function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: number, noun: string): string[] {
+  const source = isMeasured ? 'scaled to agree with --step-ms' : 'estimated';
+  const notes = worlds.flatMap(({ worldSize, fits, samplesPerSecond }) => {
+    if (!fits) return `  With ${count(worldSize, noun)}, no plan fits the memory budget.`;
+    const fewer = worlds.filter((other) => other.fits && other.worldSize < worldSize);
+    const faster = fewer.find((other) => other.samplesPerSecond >= samplesPerSecond);
+    return faster ? `  ${count(worldSize, noun)} train no faster than ${faster.worldSize}.` : [];
+  });
+  return [
+    `  With ${count(batchSize, 'sample')} per ${noun} and ${count(ranksPerNode, noun)} per node; compute times are ${source}:`,
+    '',
+    ...table([
+      [`${noun}s`, 'update', 'waiting', 'samples/s', 'sharding'],
+      ...worlds.map(({ worldSize, computeSeconds, exposedSeconds, samplesPerSecond, sharding }) => [
+        worldSize.toLocaleString('en'),
+        formatSeconds(computeSeconds + exposedSeconds),
+        formatSeconds(exposedSeconds),
+        samplesPerSecond.toLocaleString('en', { maximumFractionDigits: samplesPerSecond < 10 ? 1 : 0 }),
+        sharding,
+      ]),
+    ]),
+    ...notes,
+  ];
 }
 
 /** The model, the device, what the memory is used for, and the other plans. */
@@ -178,6 +203,6 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
     ...(minimum !== undefined && {
       atMinReplicas: typeof minimum === 'string' ? { problem: minimum } : predictionEvent(minimum, keep),
     }),
-    ...(scaling && { worlds: scalingEvents(scaling) }),
+    ...(scaling && { worlds: scaling.worlds }),
   };
 }

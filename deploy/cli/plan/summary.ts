@@ -30,7 +30,7 @@ export type MinimumSize = Prediction | string;
 
 export function minimumSizeText(minimum: MinimumSize): string {
   if (typeof minimum === 'string') return `the job cannot run at workers.minReplicas: ${minimum}`;
-  const forecast = minimum.forecast!;
+  const { forecast } = minimum;
   const updateSeconds = forecast.computeSeconds + forecast.exposedSeconds;
   return `${verdict(minimum, forecast)}; an update then takes about ${formatSeconds(updateSeconds)}`;
 }

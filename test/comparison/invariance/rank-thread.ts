@@ -8,7 +8,7 @@ import { allBuckets } from '../../../worker/compile/plan-counts.ts';
 import type { DeviceAllReduce, Engine, EngineName } from '../../../worker/engine/engine.ts';
 import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-reduce.ts';
 import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
-import { splitWarnings } from '../../../worker/inspect/predict.ts';
+import { splitWarnings } from '../../../worker/inspect/validate.ts';
 import type { MetricSum } from '../../../worker/membership/generated/control.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { DeviceReducer, HostReducer } from '../../../worker/step/gradient-reducer.ts';

@@ -5,8 +5,7 @@ import type { AllReducePlan, LinkConstants } from '../types.ts';
 import { planBuckets } from './buckets.ts';
 import { allReduceSeconds } from './cost.ts';
 import { planAllReduce } from './plan.ts';
-import { type Layer, lowerBoundForLink, type Operation, predictUpdate, withoutOverlap } from './predict-step.ts';
-import { predictWorld } from './predict-world.ts';
+import { type Layer, lowerBoundForLink, type Operation, predictUpdate } from './predict-step.ts';
 
 const mib = 2 ** 20;
 const seconds = fc.double({ min: 0, max: 0.1, noNaN: true });
@@ -36,6 +35,11 @@ function predictStep(layers: readonly Layer[], plan: AllReducePlan, link: LinkCo
   const operations = layerOperations(layers, plan);
   const order = policy === 'scheduled' ? 'Priority' : 'FIFO';
   return predictUpdate(policy === 'serial' ? withoutOverlap(operations) : operations, { ...plan, order }, link);
+}
+
+/** The same work without overlap: each collective is awaited as soon as it is submitted. */
+function withoutOverlap(operations: readonly Operation[]): Operation[] {
+  return operations.flatMap((each) => (each.kind === 'submit' ? [each, { ...each, kind: 'await' as const }] : [each]));
 }
 
 describe('predictUpdate', () => {
@@ -110,16 +114,5 @@ describe('predictUpdate with two levels', () => {
       return predictUpdate([...submits, { kind: 'await', bucket }, rest], plan, link).waitedSeconds;
     };
     assert.deepEqual([0, 1, 2].map(waitedFor), [4, 8, 4]);
-  });
-});
-
-describe('predictWorld', () => {
-  it('predicts no exposed communication for a single rank', () => {
-    const layers = [{ forwardSeconds: 1, backwardSeconds: 2, gradientBytes: mib }];
-    const training = { ...trainingOf(layers), worldSize: 1 };
-    const { seconds, waitedSeconds, lowerBoundSeconds } = predictWorld(layerOperations(layers, training), training, {
-      bfloat16: false,
-    });
-    assert.deepEqual([seconds, waitedSeconds, lowerBoundSeconds], [3, 0, 3]);
   });
 });

@@ -141,11 +141,6 @@ export interface Layer {
   gradientBytes: number;
 }
 
-/** The same work without overlap: each collective is awaited as soon as it is submitted. */
-export function withoutOverlap(operations: readonly Operation[]): Operation[] {
-  return operations.flatMap((each) => (each.kind === 'submit' ? [each, { ...each, kind: 'await' as const }] : [each]));
-}
-
 /**
  * Lower bound on the step time for this link, assuming no latency, free reduction and a bandwidth-optimal collective.
  */

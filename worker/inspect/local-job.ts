@@ -1,0 +1,165 @@
+/** What `hayate validate` and `hayate plan` share: a job's program and engine, loaded as a worker would. */
+import { deviceOf } from '@hayate/crds/accelerator.ts';
+import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import { splitBatch, worldSizeOf } from '@hayate/crds/world-size.ts';
+import { buildOptionsOf } from '../compile/build.ts';
+import { totalSteps } from '../data/epochs.ts';
+import { ProgramData } from '../data/program-data.ts';
+import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
+import { type Engine, EngineError, type EngineSettings } from '../engine/engine.ts';
+import { isInstalled } from '../engine/install/xla/paths.ts';
+import { openEngine } from '../engine/open.ts';
+import { failureOf } from '../errors/classify.ts';
+import type { DataContext, TrainingProgram } from '../program/define.ts';
+import { programDirectory } from '../program/directory.ts';
+import { loadProgram, moduleFile } from '../program/load.ts';
+import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
+import { ProgramError } from '../program/program-error.ts';
+import { forEvaluation } from '../validation/evaluation-only.ts';
+import { checkEpochs } from '../validation/schedule.ts';
+import { unavailableReason } from './check-inputs.ts';
+import { DryRunError, type DryRunRequest } from './prediction.ts';
+
+export type Env = Readonly<Record<string, string | undefined>>;
+
+export interface DryRunListeners {
+  /** Called with the name of a program function when it starts, and with undefined when it returns. */
+  onRunning: (part: string | undefined) => void;
+  /** Called with what takes time, such as `planning the step, 3 plans estimated`. */
+  onActivity: (activity: string) => void;
+}
+
+export interface DryRun extends DryRunRequest, DryRunListeners {
+  /** The environment of a worker. */
+  env: Env;
+}
+
+export interface LocalJob {
+  program: TrainingProgram;
+  /** Of rank 0. */
+  context: Omit<DataContext<unknown>, 'tf'>;
+}
+
+export async function loadJob({ job: { spec }, env, cwd, onRunning }: DryRun): Promise<LocalJob> {
+  const { globalBatchSize, seed } = spec.training;
+  onRunning('module');
+  const defined = await loadProgram(spec.training.program, programDirectory(env, cwd), seed);
+  onRunning(undefined);
+  const parameters = parseParameters(defined, spec.training.parameters);
+  const scheduled = withValidationSchedule(defined, parameters);
+  const worldSize = worldSizeOf(spec.workers);
+  const { batchSize } = splitBatch(globalBatchSize, worldSize);
+  return {
+    program: onlyEvaluates(spec) ? forEvaluation(scheduled) : scheduled,
+    context: { parameters, rank: 0, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 },
+  };
+}
+
+/** Reads the first batch. Undefined if the data is not on this machine. Throws if it is invalid. */
+export async function openData(run: DryRun, { program, context }: LocalJob): Promise<ProgramData | undefined> {
+  run.onRunning('data');
+  const progress = (rows: number) => run.onActivity(`tokenizing the data, ${rows} rows`);
+  const data = await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
+    if (error instanceof ProgramError && error.code === 'badBatch')
+      await unavailableReason(() => Promise.reject(error));
+    return undefined;
+  });
+  run.onRunning(undefined);
+  if (data === undefined) return undefined;
+  // Both throw if epochs are counted, but the data has no size.
+  checkEpochs(program.validation ?? {}, data.samples);
+  totalSteps(run.job.spec.training, data.samples);
+  return data;
+}
+
+/** What the planner gets on a worker, except for the memory budget. */
+export async function planRequestOf(run: DryRun, { program, context }: LocalJob, data: ProgramData | undefined) {
+  const { spec } = run.job;
+  const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
+  const ranks = { worldSize: context.worldSize, ranksPerPod: spec.workers.processesPerWorker };
+  let plans = 0;
+  return {
+    program: instrument(program, run.onRunning),
+    example: data?.example ?? (targets && { x: {}, ...targets }),
+    parameters: context.parameters,
+    ...buildOptionsOf({ ...spec, pod: podResourcesOf(spec) }, ranks),
+    onEstimate: () => run.onActivity(`planning the step, ${++plans} plan${plans === 1 ? '' : 's'} estimated`),
+  };
+}
+
+/** Wraps a program's functions to report when they start and return. */
+function instrument(program: TrainingProgram, onRunning: DryRun['onRunning']): TrainingProgram {
+  const parts = Object.entries(program).map(([name, part]: [string, unknown]) => {
+    if (typeof part !== 'function') return [name, part];
+    const run = (...args: unknown[]): unknown => {
+      onRunning(name);
+      const returned: unknown = part.apply(program, args);
+      if (returned instanceof Promise) return returned.finally(() => onRunning(undefined));
+      onRunning(undefined);
+      return returned;
+    };
+    // Preserve `length`, which determines whether a loss accepts sample weights.
+    return [name, Object.defineProperties(run, { name: { value: part.name }, length: { value: part.length } })];
+  });
+  return Object.fromEntries(parts) as TrainingProgram;
+}
+
+/** The path of the program's module, unless it is built in. */
+export function moduleOf({ job, env, cwd }: DryRun): string | undefined {
+  return moduleFile(job.spec.training.program, programDirectory(env, cwd));
+}
+
+/** @param caveat follows the message that a worker would report */
+export function dryRunError(run: DryRun, cause: unknown, caveat = ''): DryRunError {
+  const { message } = cause instanceof DryRunError ? cause : failureOf(cause, undefined, moduleOf(run));
+  return new DryRunError(message + caveat, { cause });
+}
+
+export interface WorkersEngine {
+  /** Undefined if it is not installed on this machine. */
+  engine: Engine | undefined;
+  settings: EngineSettings;
+}
+
+/**
+ * Runs `body` with the engine that a worker of the job would use. If the job needs XLA and this machine lacks it, runs
+ * it again without an engine: the job may be meant for a cluster, whose worker image has XLA.
+ * @param body throws only DryRunError
+ */
+export async function onWorkersEngine<Report extends { warnings: readonly string[] }>(
+  { job: { spec }, env }: DryRun,
+  body: (workers: WorkersEngine) => Promise<Report>,
+): Promise<Report> {
+  const workers = await workersEngine(spec, env);
+  try {
+    return await body(workers);
+  } catch (error) {
+    const { cause } = error as { cause?: Error & { code?: string } };
+    if (cause?.code !== 'needsXla' || env['HAYATE_ENGINE']) throw error;
+    const report = await body({ engine: undefined, settings: xlaSettings({ device: 'cpu', ...spec.training }) });
+    return { ...report, warnings: [...report.warnings, `it cannot run on this machine yet: ${cause.message}`] };
+  } finally {
+    workers.engine?.dispose();
+  }
+}
+
+async function workersEngine({ workers, training }: TrainingJobSpec, env: Env): Promise<WorkersEngine> {
+  const device = deviceOf(workers);
+  const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
+  const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));
+  if (!choice.ok) {
+    if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
+    throw new DryRunError(choice.problems.join('; '));
+  }
+  const { settings } = choice;
+  try {
+    return { engine: await openEngine(choice.engine, settings), settings };
+  } catch (error) {
+    if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
+    // Planning a GPU job without a GPU is normal, but a plugin that the user chose is expected to load.
+    if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
+    return { engine: undefined, settings };
+  }
+}

@@ -1,0 +1,101 @@
+import { dirname } from 'node:path';
+import { describePadding } from '@hayate/crds/world-size.ts';
+import { type CompiledTraining, planTraining } from '../compile/build.ts';
+import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
+import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
+import { programDirectory } from '../program/directory.ts';
+import { checkInputs, type InputCheck } from './check-inputs.ts';
+import {
+  type DryRun,
+  dryRunError,
+  loadJob,
+  moduleOf,
+  onWorkersEngine,
+  openData,
+  planRequestOf,
+  type WorkersEngine,
+} from './local-job.ts';
+import { earlierModelRequestOf } from './prediction.ts';
+
+export interface Validation extends InputCheck {
+  /** Why results depend on how the batch is split, values that are not finite, and settings without an effect. */
+  warnings: readonly string[];
+}
+
+/**
+ * Loads a job's program, builds its step, and checks its first batch and its initial weights.
+ * @throws DryRunError
+ */
+export async function validateJob(run: DryRun): Promise<Validation> {
+  return await onWorkersEngine(run, (workers) =>
+    validateOn(workers, run).catch((error: unknown) => {
+      throw dryRunError(run, error);
+    }),
+  );
+}
+
+async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Promise<Validation> {
+  const { memory, training } = run.job.spec;
+  const job = await loadJob(run);
+  const data = await openData(run, job);
+  const request = await planRequestOf(run, job, data);
+
+  run.onActivity('tracing the model');
+  // XLA's sizes would take a compilation, and an estimate must not reject a job that the workers could run.
+  const exact = engine !== undefined && engine.compiler === undefined ? targetOf(engine) : undefined;
+  const budget = exact && memoryOptionsOf(memory, exact, request.ranks);
+  const planned = await planTraining({ ...request, ...budget }, exact ?? estimatedTarget(settings, true));
+
+  run.onActivity('checking the inputs');
+  const module = moduleOf(run);
+  const folder = module === undefined ? programDirectory(run.env, run.cwd) : dirname(module);
+  const places = { program: folder, earlier: earlierModelRequestOf(run) };
+  const skipsSteps = Boolean(training.maxSkippedSteps);
+  const inputs = await checkInputs({ ...job, data, places, skipsSteps, onRunning: run.onRunning }, planned);
+  run.onRunning(undefined);
+  const warnings = [
+    ...paddingWarnings(job.context),
+    ...splitWarnings(planned, job.context),
+    ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
+    ...planned.ignoredSettings,
+  ];
+  return { ...inputs, warnings };
+}
+
+function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number }): string[] {
+  const waste = describePadding(globalBatchSize, worldSize);
+  return waste === undefined
+    ? []
+    : [`padding ${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize}`];
+}
+
+/**
+ * Explains why the results of a program depend on how its global batch is split. The graph is searched for known
+ * patterns, so an empty list is no proof of independence.
+ */
+export function splitWarnings(
+  { captured: graph, optimizer, validation }: Pick<CompiledTraining, 'captured' | 'optimizer' | 'validation'>,
+  { batchSize, globalBatchSize }: { batchSize: number; globalBatchSize: number },
+): string[] {
+  const samples = globalBatchSize * (optimizer.gradientAccumulationSteps ?? 1);
+  const warnings: string[] = [];
+  const isOfLoss = hasNonlinearAggregate(graph);
+  if (isOfLoss || (validation !== undefined && hasNonlinearAggregate(validation.evaluation.captured))) {
+    warnings.push(
+      `${isOfLoss ? 'the loss' : 'a custom metric'} divides by a sum over the batch or is otherwise nonlinear in one, so it depends on how the batch is split; ` +
+        `for a masked mean, return { sum, count }${isOfLoss ? ' with a count that depends only on the batch' : ''}`,
+    );
+  }
+  if (samples === batchSize) return warnings;
+  const scope = `${batchSize} of the ${samples} samples of an update`;
+  const advice = 'keep the batch size per rank constant to compare runs';
+  if (graph.nodes.some(({ kernel }) => kernel === 'BatchNormTraining'))
+    warnings.push(`batch normalization computes its statistics from ${scope}; ${advice}, or use layerNormalization`);
+  if (comparesSamples(graph, batchSize))
+    warnings.push(`samples are compared with each other, as in a contrastive loss, but only ${scope}; ${advice}`);
+  if (graph.randomInputs.length > 0)
+    warnings.push(
+      'dropout and other random ops are seeded per rank and step, so their noise depends on how the batch is split',
+    );
+  return warnings;
+}
