@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { quantizationBits } from '@hayate/crds/communication.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
@@ -77,6 +77,7 @@ export function buildOptionsOf(
     sharding: memory.sharding,
     bitsPerSecond: parseBitRate(communication.bandwidth),
     singleRank: ranks.worldSize === 1,
+    onlyEvaluates: onlyEvaluates({ training }),
     maxSkippedSteps: training.maxSkippedSteps,
     algorithm,
     gradientType: gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
@@ -186,6 +187,7 @@ export async function planTraining(
     rival,
     isStored,
     peakBytes: _,
+    computations: _compiled,
     poolBytes,
     ...planned
   } = chosen;
@@ -211,7 +213,7 @@ export async function planTraining(
     ignoredSettings: planner.ignoredSettings,
     notes: [
       ...describeLora(described.model),
-      ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
+      ...(notes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
@@ -249,10 +251,11 @@ export async function compileEvaluation(
   return ordered.plan(graph, target.bytesOf);
 }
 
-function describeSegments({ nodes }: Graph, { steady }: Plan): string {
+function describeSegments({ nodes }: Graph, { steady }: Plan): string[] {
   const roles = steady.events.flatMap((event) => (event.kind === 'run' ? [nodes[event.node]?.role] : []));
   const counts = [...Map.groupBy(roles, (role) => role)].map(([role, { length }]) => `${length} ${role}`);
-  return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
+  if (roles.length === 0) return [];
+  return [roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`];
 }
 
 /** Host memory to request for one rank. See host-memory.ts. */

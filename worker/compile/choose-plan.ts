@@ -9,7 +9,7 @@ import { fitBudget } from './budget/fit.ts';
 import { fitsPool, requestsOf } from './budget/replay.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
-import { type CompiledPlan, computationsOf } from './plan-builder.ts';
+import type { CompiledPlan } from './plan-builder.ts';
 import type { Planner } from './planner.ts';
 
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
@@ -44,7 +44,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
   const compiled = new Set<Computation>();
   const compile = async (strategy: Strategy) => {
     const plan = await builder.compile(strategy);
-    for (const computation of computationsOf(plan.graph, plan.evaluation?.graph)) compiled.add(computation);
+    for (const computation of plan.computations) compiled.add(computation);
     return plan;
   };
   let plan: ChosenPlan | undefined;
@@ -69,7 +69,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     return plan;
   } finally {
     // Executables are unloaded only now, so that each candidate reuses those that it shares with earlier ones.
-    const kept = new Set(plan ? computationsOf(plan.graph, plan.evaluation?.graph) : []);
+    const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
 }
@@ -120,10 +120,19 @@ async function searchAndCompile(
 
 /** A SHA-256 of everything that the search depends on. */
 function keyOf({ request, traces, machine, target, search }: Planner): string {
-  const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps } = request;
+  const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, onlyEvaluates } = request;
   const { settings } = target.compiler ?? {};
   const hasPool = request.reservePool !== undefined;
-  const options = { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, settings, hasPool };
+  const options = {
+    recycling,
+    bucketSizes,
+    gradientType,
+    quantizedBits,
+    maxSkippedSteps,
+    onlyEvaluates,
+    settings,
+    hasPool,
+  };
   const { signatures, optimizer, evaluation } = traces;
   const program = { signatures, optimizer, metrics: evaluation?.metrics };
   return createHash('sha256')

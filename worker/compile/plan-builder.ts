@@ -1,4 +1,3 @@
-import type { Computation } from '../engine/computation.ts';
 import { type CompileOptions, computationOf } from '../engine/engine.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
@@ -74,7 +73,9 @@ export class PlanBuilder {
     const { compiler, bytesOf } = this.target;
     const ordered = await this.orderEvaluation(strategy, step);
     this.request.onCompile?.(step.sharding);
-    const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
+    const nodes = [...step.nodes, ...(ordered?.graph.nodes ?? [])];
+    const computations = compiler ? nodes.map(computationOf) : [];
+    const notes = await compiler?.compile(computations, this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;
     const { countGraph, isSingleMean } = this.traces.training;
@@ -96,6 +97,7 @@ export class PlanBuilder {
       device,
       globalNormBytes,
       peakBytes: peakBytes({ plan, device, validation: evaluation && { evaluation } }),
+      computations,
       notes,
     };
   }
@@ -198,10 +200,6 @@ export class PlanBuilder {
     if (!derived.has(source)) derived.set(source, new Map());
     return derived.get(source)!;
   }
-}
-
-export function computationsOf(step: Graph, evaluation: Graph | undefined): Computation[] {
-  return [...step.nodes, ...(evaluation?.nodes ?? [])].map(computationOf);
 }
 
 /** The model was traced once already, so a GraphError is due to the new batch size. */

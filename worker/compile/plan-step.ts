@@ -25,6 +25,8 @@ export interface StepOptions {
   singleRank?: boolean;
   /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
   maxSkippedSteps?: number | undefined;
+  /** The job has `steps: 0`. Its step then only lays out the weights: it has no events, and nothing to compile. */
+  onlyEvaluates?: boolean;
   /** Defaults to one rank. */
   ranks?: PodRanks;
   /** Defaults to `None`. The others need XLA. */
@@ -48,6 +50,8 @@ export interface StepOptions {
 /** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
 export interface OrderedStep {
   graph: Graph;
+  /** Those of `graph` that run. */
+  nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
@@ -81,6 +85,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
       microBatches,
       resetLoss: resetsLoss(optimizer, options) ? [zeroing(lossAccumulatorOf(graph))] : undefined,
     };
+    if (options.onlyEvaluates) return { plan: planMemory({ actions: [] }, request), globalNormBytes: 0 };
     const planned = planStep({ ...request, passes });
     const withoutNorm = passes.all.length > 0 ? planStep({ ...request, passes: onePass }) : planned;
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
@@ -91,7 +96,16 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
   const recomputation = { forward: forward.map(costs.workOf), recomputed: copies.map(costs.workOf) };
   const secondsOf = (node: Node, speeds: Speeds) => secondsOfKernels([costs.workOf(node)], speeds);
-  return { graph, buckets, sharding: plannedSharding(captured, 'None', undefined), recomputation, secondsOf, plan };
+  const nodes = options.onlyEvaluates ? [] : graph.nodes;
+  return {
+    graph,
+    nodes,
+    buckets,
+    sharding: plannedSharding(captured, 'None', undefined),
+    recomputation,
+    secondsOf,
+    plan,
+  };
 }
 
 /** For an engine that compiles. */
@@ -127,13 +141,16 @@ export function segmentedStep(
     skipsNonFinite,
     resetsLoss: resetsLoss(optimizer, options),
   });
-  const { graph, buckets, gathers } = step;
+  const { graph, buckets, gathers, prologue } = step;
+  const variants = options.onlyEvaluates ? { actions: [], prologue } : step;
+  const ofPrologue = (prologue ?? []).flatMap((action) => (action.kind === 'run' ? graph.nodes[action.node]! : []));
+  const nodes = options.onlyEvaluates ? ofPrologue : graph.nodes;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
-    plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
+    plan: planMemory(variants, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
     globalNormBytes: 0,
   });
   const secondsOf = ({ id }: Node, speeds: Speeds) => speeds.segmentSeconds + secondsOfKernels(step.work[id]!, speeds);
-  return { graph, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
+  return { graph, nodes, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
 }
 
 /** What a kind of sharding divides among the ranks. */

@@ -136,6 +136,15 @@ describe('Planner', function () {
     assert.match(await ignoredOf({ quantizedBits: 4 }, gpu, { ...program, model }), /without a trained matrix/);
   });
 
+  it('plans and compiles no training step for a job that only evaluates', async () => {
+    const validated = { ...program, validation: { data: () => [] } };
+    const compile = async (computations: readonly unknown[]) => [`${computations.length} computations`];
+    const target = { ...gpu, compiler: { ...gpu.compiler!, compile } };
+    const planned = await plan({ batchSize: 4096, sharding: 'None', onlyEvaluates: true }, target, validated);
+    assert.deepEqual([planned.plan.steady.events, planned.plan.peak.bytes], [[], planned.plan.baseBytes]);
+    assert.deepEqual(planned.notes, [`${planned.validation!.evaluation.graph.nodes.length} computations`]);
+  });
+
   it('validates in micro-batches', async () => {
     const validated = { ...program, validation: { data: () => [] } };
     const evaluationWith = async (microBatches: number) =>

@@ -3,8 +3,8 @@ import type { TrainingProgram } from '../program/define.ts';
 import { ConfigurationError } from '../program/program-error.ts';
 
 /**
- * The program of a job with `steps: 0`, which validates its initial model. A training step is still planned, so all
- * layers but the last are frozen. The job then needs no memory for their gradients, optimizer state or activations.
+ * The program of a job with `steps: 0`, which validates its initial model. All layers but the last are frozen, so they
+ * need no gradients or optimizer state. A state must have one trained weight.
  * @throws ConfigurationError if the program has no validation
  */
 export function forEvaluation(program: TrainingProgram): TrainingProgram {

@@ -9,9 +9,10 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
   const waiting = exposedSeconds < 0.01 * computeSeconds ? '' : `, of which ${formatSeconds(exposedSeconds)} waiting`;
   const alternative = (text: string, { hostBytes }: { hostBytes: number }) =>
     row('', hostBytes > podMemoryBytes ? `${text} A pod then needs ${memoryRequest(hostBytes)} of host memory.` : text);
+  const fit = [verdict(prediction, forecast), ...(assumption === undefined ? [] : [row('assumed', assumption)])];
+  if (prediction.steps === 0) return [...fit, row('job', 'only validation, since steps is 0')];
   return [
-    verdict(prediction, forecast),
-    ...(assumption === undefined ? [] : [row('assumed', assumption)]),
+    ...fit,
     row('update', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
     row('job', jobText(prediction, forecast)),
     row('limit', limitText(forecast)),
