@@ -46,6 +46,8 @@ export function targetOf(engine: Engine): PlanTarget {
 export interface MemoryOptions {
   /** The limit for the predicted peak of a rank. By default there is none. */
   budgetBytes?: number | undefined;
+  /** `memory.budget`, which may exceed what the GPU allows. */
+  requestedBudgetBytes?: number | undefined;
   /**
    * Sizes a GPU's pool for a plan, before that is compiled. Returns the pool's size, which is at least `peakBytes`.
    * @throws EngineError `outOfMemory` if other processes hold too much of the GPU
@@ -93,7 +95,7 @@ export function memoryOptionsOf(
         `${formatBytes(executablesBytes + communicatorsBytes)}; end the GPU's other processes, or set a lower memory.budget`,
     );
   };
-  return { budgetBytes, reservePool };
+  return { budgetBytes, requestedBudgetBytes: requestedBytes, reservePool };
 }
 
 /** Sizes the nodes of a step without compiling them. */

@@ -1,5 +1,6 @@
 import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
+import { formatBytes } from '../format.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { withRepeats } from '../graph/partition.ts';
@@ -58,7 +59,7 @@ export class Planner {
     const request = { ...requested, ...format };
     this.#requested = requested;
     this.request = request;
-    this.ignoredSettings = [...ignoredAlgorithm(request, device), ...ignored];
+    this.ignoredSettings = [...ignoredAlgorithm(request, device), ...ignored, ...cappedBudget(request)];
     this.target = target;
     this.traces = traces;
     this.machine = machineOf(request, device === 'gpu' ? (target.gpu ?? defaultGpu) : undefined, precision);
@@ -84,6 +85,12 @@ export class Planner {
 function ignoredAlgorithm({ algorithm = 'Auto' }: PlanRequest, device: Machine['device']): string[] {
   if (device === 'cpu' || algorithm === 'Auto') return [];
   return ['communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it'];
+}
+
+function cappedBudget({ budgetBytes = Infinity, requestedBudgetBytes = 0 }: PlanRequest): string[] {
+  if (requestedBudgetBytes <= budgetBytes) return [];
+  const problem = `memory.budget is ${formatBytes(requestedBudgetBytes)}, but a rank can allocate only ${formatBytes(budgetBytes)}`;
+  return [`${problem} of its GPU, so that is its budget; lower the setting or remove it`];
 }
 
 function microBatchObstacleOf(

@@ -142,6 +142,19 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     assert.match(gpu?.assumption ?? '', /smallest of .*A100-40GB, A100$/);
   });
 
+  it("applies HAYATE_GPU_MEMORY_LIMIT_MIB, and warns of a budget above the GPU's capacity", async () => {
+    const planWith = (limit: string | undefined, budget?: string) => {
+      const fields = { workers: { replicas: 1, resourceName: 'nvidia.com/gpu' }, memory: { budget } };
+      const variables = { XDG_CACHE_HOME: folder, HAYATE_GPU_MEMORY_LIMIT_MIB: limit };
+      return predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, fields, variables), {});
+    };
+    const limited = await planWith('4096');
+    assert.deepEqual([limited.forecast.budgetBytes, limited.warnings], [2 ** 32, []]);
+    await assert.rejects(planWith('4Gi'), /must be a number without a unit/);
+    const { warnings } = await planWith(undefined, '100Gi');
+    assert.match(warnings.join(), /^memory\.budget is 100 GiB, but a rank can allocate only 75\.\d GiB/);
+  });
+
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {
     const workers = { replicas: 1, resourceName: 'nvidia.com/gpu' };
     const prediction = await predict(jobOf('dpo', 'qwen3', qlora, { workers }, { XDG_CACHE_HOME: folder }), {});

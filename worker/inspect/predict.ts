@@ -9,6 +9,7 @@ import { xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
+import { gpuMemoryLimitMib, limitProblem } from '../engine/install/cuda/gpu-support.ts';
 import { isInstalled } from '../engine/install/xla/paths.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { DevicelessCompiler } from '../engine/xla/deviceless.ts';
@@ -110,19 +111,29 @@ function workersDevice({ engine, settings }: WorkersEngine, run: DryRun): Device
   if (settings.device === 'cpu') return { settings, engine, target: estimatedTarget(settings, true) };
   const { gpu, isAssumed, assumption } = selectedGpu(run.job.spec.workers);
   const described = { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed, assumption };
-  return { settings, engine, target: estimatedTarget(settings, true, gpu), gpu: described };
+  return { settings, engine, target: withMemoryLimit(estimatedTarget(settings, true, gpu), run.env), gpu: described };
 }
 
 /** Compiles for the GPU if the plugin is installed. */
 function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   const settings = xlaSettings({ device: 'gpu', ...job.spec.training });
   const device = { settings, gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed: false } };
-  if (!isInstalled(env, 'gpu')) return { ...device, engine: undefined, target: estimatedTarget(settings, true, gpu) };
+  if (!isInstalled(env, 'gpu'))
+    return { ...device, engine: undefined, target: withMemoryLimit(estimatedTarget(settings, true, gpu), env) };
   try {
-    return { ...device, engine: 'xla', target: devicelessTarget(settings, gpu, env) };
+    return { ...device, engine: 'xla', target: withMemoryLimit(devicelessTarget(settings, gpu, env), env) };
   } catch (cause) {
     throw new DryRunError((cause as Error).message, { cause });
   }
+}
+
+/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB to the target of a described GPU, as the engine does to a real one. */
+function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
+  const { name, memoryBytes } = target.gpu!;
+  const limitMib = gpuMemoryLimitMib(env);
+  const problem = limitProblem(limitMib, { name, memoryMiB: memoryBytes / 2 ** 20 });
+  if (problem !== undefined) throw new DryRunError(problem);
+  return { ...target, memory: { totalBytes: memoryBytes, limitBytes: limitMib && limitMib * 2 ** 20 } };
 }
 
 /**
