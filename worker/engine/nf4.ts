@@ -102,21 +102,3 @@ export function dequantizeNf4(packed: Float32Array, values: Float32Array): Float
   }
   return values;
 }
-
-/** With a `window`, reverses all axes of `[rows, inputs, window]`. */
-export function transposeMatrix(
-  values: Float32Array,
-  rows: number,
-  transposed: Float32Array = new Float32Array(values.length),
-  window = 1,
-): Float32Array {
-  const columns = values.length / rows;
-  // A band of rows fills whole cache lines of the result.
-  for (let band = 0; band < rows; band += 16) {
-    const end = Math.min(rows, band + 16);
-    for (let position = 0, to = 0; position < window; position++)
-      for (let column = position; column < columns; column += window, to += rows)
-        for (let row = band; row < end; row++) transposed[to + row] = values[row * columns + column]!;
-  }
-  return transposed;
-}
