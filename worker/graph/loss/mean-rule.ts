@@ -12,7 +12,7 @@ export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'>
   totals: readonly ValueId[];
 }
 
-/** The power of the number of samples with which a value's elements grow: 1 for a sum, 0 for a mean, NaN for neither. */
+/** The power of the batch size with which a value's elements grow: 1 for a sum, 0 for a mean, NaN for neither. */
 type Degree = number;
 
 const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
