@@ -7,8 +7,7 @@ import { decodeData, sourceKey, type Configuration as Values } from '@hayate/loc
 import { containerVariables, inheritedVariables } from '@hayate/local/kubelet/inputs/environment.ts';
 import { filesOf, writeProgram } from '@hayate/local/kubelet/inputs/program-files.ts';
 import type { Pod } from '@hayate/local/kubelet/pod.ts';
-import { type DryRunOutcome, dryRun } from '@hayate/worker/inspect/dry-run.ts';
-import type { DryRunTask } from '@hayate/worker/inspect/dry-run-thread.ts';
+import { type DryRunOutcome, type DryRunTask, dryRun } from '@hayate/worker/inspect/dry-run.ts';
 import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
 import type { Configuration, Manifest } from './manifest.ts';

@@ -11,6 +11,8 @@ import type { DryRunMessage, DryRunReports, DryRunResult, DryRunTask } from './d
 import type { DryRunListeners } from './local-job.ts';
 import { type DryRunRequest, earlierModelRequestOf } from './prediction.ts';
 
+export type { DryRunTask };
+
 /** `absentModel` says why an earlier job's model, or one in S3, cannot be read here. The workers may still have it. */
 export type DryRunOutcome<Task extends DryRunTask> = DryRunResult<DryRunReports[Task['kind']]> & {
   absentModel?: string | undefined;
