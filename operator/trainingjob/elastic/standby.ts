@@ -11,7 +11,7 @@ import { type Action, type Plan, waking } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { lossOf } from '../failure/lost-nodes.ts';
+import { nodeLossOf } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
@@ -24,7 +24,7 @@ const retryMs = 60_000;
 const pauseMs = 3_600_000;
 
 /** Adds the creation of the standby pods to the plan of a running attempt. */
-export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
+export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
   const { replicas } = job.spec.workers;
   const existing = new Set(observed.standby.map(({ metadata }) => metadata.name));
@@ -38,7 +38,7 @@ export function withStandbyPods(observed: Observed, job: Job, plan: Plan, image:
 }
 
 /** Standby pods outlast the end of their attempt, so that no other pod takes their nodes before the next one starts. */
-export function withoutStaleStandbyPods(observed: Observed, plan: Plan): Plan {
+export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;
   const avoided = avoidedBy(observed, job).join();
@@ -47,7 +47,7 @@ export function withoutStaleStandbyPods(observed: Observed, plan: Plan): Plan {
     attemptOf(pod) !== status.attempt ||
     pod.metadata.deletionTimestamp !== undefined ||
     pod.metadata.annotations?.[avoidedAnnotation] !== avoided ||
-    lossOf(nodes, pod.spec.nodeName) !== undefined;
+    nodeLossOf(pod, nodes) !== undefined;
   const retryLeftMs = (pod: Pod) => timeLeft(`retry ${pod.metadata.uid}`, retryMs);
   const failed = standby.filter((pod) => hasEnded(pod) && !isStale(pod));
   const removal = removePods(observed, job, [
