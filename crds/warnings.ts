@@ -42,33 +42,3 @@ export type ReportedWarning = z.output<typeof reportedWarnings>[number];
 export function knownReason(reason: string): WarningReason {
   return Object.hasOwn(warningConditions, reason) ? (reason as WarningReason) : 'UnknownWarning';
 }
-
-interface JobSettings {
-  communication: {
-    algorithm: string;
-    quantization?: string | undefined;
-    gradientPrecision?: string | undefined;
-    /** Only in a worker's config. */
-    replacedGradientPrecision?: string | undefined;
-  };
-  device: string;
-  pods: number;
-}
-
-/** Describes the settings and environment variables of a job that have no effect. Undefined if there are none. */
-export function ignoredSettings(
-  { communication, device, pods }: JobSettings,
-  variableNames: readonly string[],
-): string | undefined {
-  const messages: string[] = [];
-  if (device === 'gpu' && communication.algorithm !== 'Auto')
-    messages.push('communication.algorithm has no effect on GPUs, where NCCL chooses the algorithm; remove it');
-  if (communication.quantization !== undefined && pods === 1)
-    messages.push('communication.quantization has no effect with one pod, whose ranks exchange float32 gradients');
-  const gradientPrecision = communication.replacedGradientPrecision ?? communication.gradientPrecision;
-  if (communication.quantization !== undefined && gradientPrecision === 'BFloat16')
-    messages.push('communication.gradientPrecision has no effect beside communication.quantization; remove it');
-  if (variableNames.includes('HAYATE_NCCL_COLLECTIVES'))
-    messages.push("HAYATE_NCCL_COLLECTIVES has no effect, since GPUs always use NCCL's collectives; unset it");
-  return messages.join('. ') || undefined;
-}

@@ -84,7 +84,8 @@ const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnin
  * its end before they are deleted. An operator crash between two writes therefore loses no failure cause, restart count
  * or attempt number.
  */
-export function planJob(observed: Observed, settings: PlanSettings): Plan {
+export function planJob(given: Observed, settings: PlanSettings): Plan {
+  const observed = { ...given, job: given.job && { ...given.job, hasSharedVolume: settings.hasSharedVolume } };
   const plan = planIgnoredJob(observed, settings) ?? planValidJob(observed, observed.job!, settings);
   return cleanupStages.reduce((amended, stage) => stage(observed, amended), plan);
 }

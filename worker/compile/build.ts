@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { quantizationBits } from '@hayate/crds/communication.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
@@ -70,8 +70,7 @@ export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
-  const { quantization, gradientPrecision } = communication;
-  const sendsBFloat16 = gradientPrecision === 'BFloat16' && quantization === undefined;
+  const { quantization, gradientPrecision, algorithm } = communication;
   return {
     ...splitBatch(training.globalBatchSize, ranks.worldSize),
     seed: training.seed,
@@ -79,17 +78,19 @@ export function buildOptionsOf(
     sharding: memory.sharding,
     bitsPerSecond: parseBitRate(communication.bandwidth),
     singleRank: ranks.worldSize === 1,
+    onlyEvaluates: onlyEvaluates({ training }),
     maxSkippedSteps: training.maxSkippedSteps,
-    gradientType: sendsBFloat16 ? ('bf16' as const) : ('f32' as const),
+    algorithm,
+    gradientType: gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
     quantizedBits: quantization && quantizationBits[quantization],
     ranks,
     pod,
   };
 }
 
-/** The samples of a step of `worldSize` ranks. `hayate plan` also times the padded step of one rank alone. */
+/** The samples of a step of `worldSize` ranks. */
 export function globalBatchSizeOf({ batchSize, paddingSamples = 0 }: BuildRequest, worldSize: number): number {
-  return Math.max(batchSize, batchSize * worldSize - paddingSamples);
+  return batchSize * worldSize - paddingSamples;
 }
 
 /** A compiled training program. */
@@ -101,6 +102,8 @@ export interface CompiledTraining {
   captured: Graph;
   /** Human-readable notes on how the step was compiled. */
   notes: readonly string[];
+  /** See `Planner.ignoredSettings`. */
+  ignoredSettings: readonly string[];
   optimizer: OptimizerOptions;
   /** Human-readable notes on the time and memory cost of the optimizer options. */
   optimizerCosts: readonly string[];
@@ -187,6 +190,7 @@ export async function planTraining(
     rival,
     isStored,
     peakBytes: _,
+    computations: _compiled,
     poolBytes,
     ...planned
   } = chosen;
@@ -195,7 +199,6 @@ export async function planTraining(
   const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
-  const isQuantizationIdle = request.quantizedBits !== undefined && planned.sharding.quantizedBits === undefined;
   return {
     ...planned,
     machine,
@@ -210,11 +213,11 @@ export async function planTraining(
       extraBytes: globalNormBytes,
     }),
     captured,
+    ignoredSettings: planner.ignoredSettings,
     notes: [
       ...describeLora(described.model),
-      ...(notes === undefined ? [] : [describeSegments(graph, plan), ...training.notes, ...notes]),
+      ...(notes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...notes]),
       ...(note === undefined ? [] : [note]),
-      ...(isQuantizationIdle ? ['communication.quantization has no effect, since no trained matrix crosses pods'] : []),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,
@@ -252,10 +255,11 @@ export async function compileEvaluation(
   return ordered.plan(graph, target.bytesOf);
 }
 
-function describeSegments({ nodes }: Graph, { steady }: Plan): string {
+function describeSegments({ nodes }: Graph, { steady }: Plan): string[] {
   const roles = steady.events.flatMap((event) => (event.kind === 'run' ? [nodes[event.node]?.role] : []));
   const counts = [...Map.groupBy(roles, (role) => role)].map(([role, { length }]) => `${length} ${role}`);
-  return roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`;
+  if (roles.length === 0) return [];
+  return [roles.length === 1 ? 'XLA runs a step as one segment' : `XLA runs a step as segments: ${counts.join(', ')}`];
 }
 
 /** Host memory to request for one rank. See host-memory.ts. */
@@ -306,7 +310,6 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
       request.engine.compiler?.settings.precision ?? 'float32',
     ),
     datasetSize: training.data.samples,
-    isDataSharded: training.data.isSharded,
     operations: training.update.operations,
     rivalry: training.rivalry,
     work: estimateLayerCosts(graph, 1),

@@ -9,7 +9,7 @@ import { fitBudget } from './budget/fit.ts';
 import { fitsPool, requestsOf } from './budget/replay.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
-import { type CompiledPlan, computationsOf } from './plan-builder.ts';
+import type { CompiledPlan } from './plan-builder.ts';
 import type { Planner } from './planner.ts';
 
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
@@ -44,7 +44,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
   const compiled = new Set<Computation>();
   const compile = async (strategy: Strategy) => {
     const plan = await builder.compile(strategy);
-    for (const computation of computationsOf(plan.graph, plan.evaluation?.graph)) compiled.add(computation);
+    for (const computation of plan.computations) compiled.add(computation);
     return plan;
   };
   let plan: ChosenPlan | undefined;
@@ -69,13 +69,14 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     return plan;
   } finally {
     // Executables are unloaded only now, so that each candidate reuses those that it shares with earlier ones.
-    const kept = new Set(plan ? computationsOf(plan.graph, plan.evaluation?.graph) : []);
+    const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
 }
 
 /** A plan that fragmentation keeps out of its pool counts as this much above its limit. */
 const fragmentedExcess = 1.02;
+const maxOverestimate = 1.25;
 
 async function searchAndCompile(
   planner: Planner,
@@ -86,11 +87,12 @@ async function searchAndCompile(
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
-  // An estimate that exceeds only the budget may be too high. But autotuning a step that exceeds the whole GPU could
-  // itself run out of memory.
+  // An estimate that exceeds the budget a little may be too high, so its plan is compiled. But that takes minutes, and
+  // autotuning a step that exceeds the whole GPU could itself run out of memory.
   const estimated = await search.choose(budgetBytes);
-  const wholeDevice = { ...machine, deviceBytes: Math.max(budgetBytes, capacityBytes) };
-  if (!canRun(estimated, wholeDevice)) throw await refusal(estimated, true);
+  const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
+  const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });
+  if (!isWorthCompiling) throw await refusal(estimated, true);
 
   const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
   const poolBytes = request.reservePool?.(estimatedBytes);
@@ -118,10 +120,19 @@ async function searchAndCompile(
 
 /** A SHA-256 of everything that the search depends on. */
 function keyOf({ request, traces, machine, target, search }: Planner): string {
-  const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps } = request;
+  const { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, onlyEvaluates } = request;
   const { settings } = target.compiler ?? {};
   const hasPool = request.reservePool !== undefined;
-  const options = { recycling, bucketSizes, gradientType, quantizedBits, maxSkippedSteps, settings, hasPool };
+  const options = {
+    recycling,
+    bucketSizes,
+    gradientType,
+    quantizedBits,
+    maxSkippedSteps,
+    onlyEvaluates,
+    settings,
+    hasPool,
+  };
   const { signatures, optimizer, evaluation } = traces;
   const program = { signatures, optimizer, metrics: evaluation?.metrics };
   return createHash('sha256')

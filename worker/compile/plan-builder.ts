@@ -1,4 +1,3 @@
-import type { Computation } from '../engine/computation.ts';
 import { type CompileOptions, computationOf } from '../engine/engine.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
@@ -8,11 +7,11 @@ import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
-import { maxParts, type SearchOptions } from './budget/search-space.ts';
+import type { SearchOptions } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { Machine, MachineOptions } from './machine.ts';
 import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
-import { type OrderedEvaluation, orderEvaluation } from './plan-evaluation.ts';
+import { type OrderedEvaluation, orderEvaluation, traceEvaluation } from './plan-evaluation.ts';
 import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
@@ -22,6 +21,8 @@ import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './r
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
+  /** `communication.algorithm`. */
+  algorithm?: string;
   compilation?: CompileOptions;
   /** Called for each strategy that is estimated. */
   onEstimate?: () => void;
@@ -37,9 +38,14 @@ export interface Traces {
   evaluation: EvaluationGraph | undefined;
   /** Those of the training graph. See `layerSignatures`. */
   signatures: readonly string[];
-  /** The graphs that are derived from these, by a description of how. Undefined if that way does not apply. */
-  derived: Map<string, Graph | undefined>;
+  /** The graphs that are derived from each graph, by the JSON of a `Derivation`. Undefined if that does not apply. */
+  derived: Map<Graph, Map<string, Graph | undefined>>;
 }
+
+type Derivation =
+  | { kind: 'microBatch'; microBatches: number }
+  | { kind: 'folded'; periods: number }
+  | { kind: 'step'; lossChunks: number; accumulates: boolean };
 
 export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
 
@@ -65,9 +71,11 @@ export class PlanBuilder {
     const step = await this.orderStep(strategy);
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { compiler, bytesOf } = this.target;
-    const ordered = this.orderEvaluation(strategy, step);
+    const ordered = await this.orderEvaluation(strategy, step);
     this.request.onCompile?.(step.sharding);
-    const notes = await compiler?.compile(computationsOf(step.graph, ordered?.graph), this.request.compilation ?? {});
+    const nodes = [...step.nodes, ...(ordered?.graph.nodes ?? [])];
+    const computations = compiler ? nodes.map(computationOf) : [];
+    const notes = await compiler?.compile(computations, this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;
     const { countGraph, isSingleMean } = this.traces.training;
@@ -89,6 +97,7 @@ export class PlanBuilder {
       device,
       globalNormBytes,
       peakBytes: peakBytes({ plan, device, validation: evaluation && { evaluation } }),
+      computations,
       notes,
     };
   }
@@ -105,12 +114,20 @@ export class PlanBuilder {
       : eagerStep(graph, optimizer, options);
   }
 
-  /** Undefined if the program has no validation. */
-  orderEvaluation(strategy: Strategy, { gathers }: OrderedStep, periods?: number): OrderedEvaluation | undefined {
-    const { evaluation } = this.traces;
+  /** Validation takes one micro-batch at a time. Undefined if the program has none. */
+  async orderEvaluation(
+    { microBatches, lossChunks }: Strategy,
+    { gathers }: OrderedStep,
+    periods?: number,
+  ): Promise<OrderedEvaluation | undefined> {
+    const { evaluation, training } = this.traces;
     if (evaluation === undefined) return undefined;
-    const graph = this.#folded('evaluation', evaluation.graph, periods)!;
-    return orderEvaluation({ ...evaluation, graph }, this.target, evaluationChunks(strategy), gathers);
+    const micro = await this.#ofMicroBatch(evaluation.graph, microBatches, async (request) => {
+      const { graph } = await traceEvaluation(request, training.graph, this.target);
+      return graph;
+    });
+    const graph = this.#folded(micro ?? evaluation.graph, periods)!;
+    return orderEvaluation({ ...evaluation, graph }, this.target, lossChunks, gathers);
   }
 
   modelUpdate({ graph, buckets, secondsOf, sharding }: OrderedStep, plan: Plan): ModelledUpdate {
@@ -128,57 +145,61 @@ export class PlanBuilder {
   /** Whether both the step and validation can be built with so many periods. */
   canFold(periods: number): boolean {
     const { training, evaluation } = this.traces;
-    if (this.#folded('1 micro-batches', training.graph, periods) === undefined) return false;
-    return evaluation === undefined || this.#folded('evaluation', evaluation.graph, periods) !== undefined;
+    const graphs = evaluation === undefined ? [training.graph] : [training.graph, evaluation.graph];
+    return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
   }
 
   /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
   async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
-    const traced = await this.#microBatchGraph(microBatches);
-    const name = `${microBatches} micro-batches`;
-    const folded = traced && this.#folded(name, traced, periods);
+    const whole = this.traces.training.graph;
+    const traced = await this.#ofMicroBatch(whole, microBatches, async (request) => {
+      const { graph } = await captureTraining(request);
+      return scalesWithBatch(whole, graph, microBatches) ? { ...graph, repeats: whole.repeats } : undefined;
+    });
+    const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
     // A sharded step accumulates its gradients in their shards.
     const accumulates =
       sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
-    return this.#derive(`${name}, ${periods} periods, ${lossChunks} chunks, accumulates ${accumulates}`, () => {
+    return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
       const averaged = microBatches === 1 ? folded : withMicroBatchAccumulation(folded, microBatches);
       return chunkLoss(accumulates ? withGradientAccumulation(averaged) : averaged, lossChunks);
     });
   }
 
-  async #microBatchGraph(microBatches: number): Promise<Graph | undefined> {
-    const { training, derived } = this.traces;
-    if (microBatches === 1) return training.graph;
-    const key = `${microBatches} micro-batches`;
+  /** Undefined if the program has its batch size written into it. */
+  async #ofMicroBatch(
+    whole: Graph,
+    microBatches: number,
+    trace: (request: PlanRequest) => Promise<Graph | undefined>,
+  ): Promise<Graph | undefined> {
+    if (microBatches === 1) return whole;
+    const derived = this.#derivedFrom(whole);
+    const key = JSON.stringify({ kind: 'microBatch', microBatches } satisfies Derivation);
     if (!derived.has(key)) {
       const resized = withBatchSize(this.request, this.request.batchSize / microBatches);
-      const micro = await captureTraining(resized).catch(ignoreFixedBatchSize);
-      const scales = micro !== undefined && scalesWithBatch(training.graph, micro.graph, microBatches);
-      derived.set(key, scales ? { ...micro.graph, repeats: training.graph.repeats } : undefined);
+      derived.set(key, await trace(resized).catch(ignoreFixedBatchSize));
     }
     return derived.get(key);
   }
 
-  #folded(name: string, graph: Graph, periods: number | undefined): Graph | undefined {
+  #folded(graph: Graph, periods: number | undefined): Graph | undefined {
     if (periods === undefined) return graph;
-    return this.#derive(`${name}, ${periods} periods`, () => graph.repeats && foldRepeats(graph, periods));
+    return this.#derive(graph, { kind: 'folded', periods }, () => graph.repeats && foldRepeats(graph, periods));
   }
 
-  #derive(key: string, derive: () => Graph | undefined): Graph | undefined {
-    const { derived } = this.traces;
+  #derive(source: Graph, derivation: Derivation, derive: () => Graph | undefined): Graph | undefined {
+    const derived = this.#derivedFrom(source);
+    const key = JSON.stringify(derivation);
     if (!derived.has(key)) derived.set(key, derive());
     return derived.get(key);
   }
-}
 
-/** Validation has no micro-batches, so it needs more chunks for the same size. */
-export function evaluationChunks({ lossChunks, microBatches }: Strategy): number {
-  return Math.min(maxParts, lossChunks * microBatches);
-}
-
-export function computationsOf(step: Graph, evaluation: Graph | undefined): Computation[] {
-  return [...step.nodes, ...(evaluation?.nodes ?? [])].map(computationOf);
+  #derivedFrom(source: Graph): Map<string, Graph | undefined> {
+    const { derived } = this.traces;
+    if (!derived.has(source)) derived.set(source, new Map());
+    return derived.get(source)!;
+  }
 }
 
 /** The model was traced once already, so a GraphError is due to the new batch size. */

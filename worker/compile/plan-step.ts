@@ -12,7 +12,7 @@ import type { OptimizerOptions } from '../program/define.ts';
 import { type Speeds, secondsOfKernels } from './machine.ts';
 import { passesOf } from './optimizer/optimizer-steps.ts';
 import type { PlanTarget } from './plan-target.ts';
-import { hasSeveralPods, type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
+import { type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
 import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
 import { lossAccumulatorOf } from './rewrites/micro-batches.ts';
@@ -25,6 +25,8 @@ export interface StepOptions {
   singleRank?: boolean;
   /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
   maxSkippedSteps?: number | undefined;
+  /** The job has `steps: 0`. Its step then only lays out the weights: it has no events, and nothing to compile. */
+  onlyEvaluates?: boolean;
   /** Defaults to one rank. */
   ranks?: PodRanks;
   /** Defaults to `None`. The others need XLA. */
@@ -36,7 +38,7 @@ export interface StepOptions {
    * to f32.
    */
   gradientType?: 'f32' | 'bf16';
-  /** See `communication.quantization`. With several pods, it needs the sharding `Optimizer` or `Hybrid`. */
+  /** See `communication.quantization`, and `gradientFormatOf` for where this and `gradientType` apply. */
   quantizedBits?: QuantizedBits | undefined;
   /** This and the following options fix a dimension of the `Strategy`, which the planner otherwise chooses. */
   forwardSegments?: number | undefined;
@@ -48,6 +50,8 @@ export interface StepOptions {
 /** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
 export interface OrderedStep {
   graph: Graph;
+  /** Those of `graph` that run. */
+  nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
@@ -81,6 +85,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
       microBatches,
       resetLoss: resetsLoss(optimizer, options) ? [zeroing(lossAccumulatorOf(graph))] : undefined,
     };
+    if (options.onlyEvaluates) return { plan: planMemory({ actions: [] }, request), globalNormBytes: 0 };
     const planned = planStep({ ...request, passes });
     const withoutNorm = passes.all.length > 0 ? planStep({ ...request, passes: onePass }) : planned;
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
@@ -91,7 +96,16 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
   const recomputation = { forward: forward.map(costs.workOf), recomputed: copies.map(costs.workOf) };
   const secondsOf = (node: Node, speeds: Speeds) => secondsOfKernels([costs.workOf(node)], speeds);
-  return { graph, buckets, sharding: plannedSharding(captured, 'None', undefined), recomputation, secondsOf, plan };
+  const nodes = options.onlyEvaluates ? [] : graph.nodes;
+  return {
+    graph,
+    nodes,
+    buckets,
+    sharding: plannedSharding(captured, 'None', undefined),
+    recomputation,
+    secondsOf,
+    plan,
+  };
 }
 
 /** For an engine that compiles. */
@@ -103,13 +117,12 @@ export function segmentedStep(
 ): OrderedStep {
   const { recycling, singleRank, ranks, bucketSizes, maxSkippedSteps } = options;
   const { forwardSegments, recomputation, microBatches = 1, sharding: kind = 'None' } = options;
+  const { gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
-  const sharding = plannedSharding(captured, kind, ranks, options.quantizedBits);
-  const { quantizedBits } = sharding;
+  const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
   // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
-  const gradientType = singleRank ? 'f32' : (options.gradientType ?? 'f32');
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
@@ -128,28 +141,24 @@ export function segmentedStep(
     skipsNonFinite,
     resetsLoss: resetsLoss(optimizer, options),
   });
-  const { graph, buckets, gathers } = step;
+  const { graph, buckets, gathers, prologue } = step;
+  const variants = options.onlyEvaluates ? { actions: [], prologue } : step;
+  const ofPrologue = (prologue ?? []).flatMap((action) => (action.kind === 'run' ? graph.nodes[action.node]! : []));
+  const nodes = options.onlyEvaluates ? ofPrologue : graph.nodes;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
-    plan: planMemory(step, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
+    plan: planMemory(variants, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
     globalNormBytes: 0,
   });
   const secondsOf = ({ id }: Node, speeds: Speeds) => speeds.segmentSeconds + secondsOfKernels(step.work[id]!, speeds);
-  return { graph, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
+  return { graph, nodes, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
 }
 
 /** What a kind of sharding divides among the ranks. */
-export function plannedSharding(
-  captured: Graph,
-  kind: ShardingKind,
-  ranks: PodRanks | undefined,
-  quantizedBits?: QuantizedBits,
-): PlannedSharding {
+export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
   if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
   const frozenShards = workingShards(kind, ranks);
   const weights = shardableWeights(captured, frozenShards > 1);
-  const sendsMatrices = hasSeveralPods(ranks) && captured.variables.some(({ name }) => weights.has(name));
-  const isQuantized = quantizedBits !== undefined && sendsMatrices;
-  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights, ...(isQuantized && { quantizedBits }) };
+  return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights };
 }
 
 /** See `StepVariants.resetLoss`. */

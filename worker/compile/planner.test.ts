@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { openEngine } from '../engine/open.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fromConfig } from '../hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
@@ -120,6 +121,53 @@ describe('Planner', function () {
     );
   });
 
+  it('refuses a budget far below the estimate without compiling', async () => {
+    const onCompile = () => assert.fail('it compiles');
+    await assert.rejects(plan({ budgetBytes: 2 ** 20, onCompile }), /smallest feasible budget is an estimated/);
+  });
+
+  it('names the settings of communication that have no effect', async () => {
+    const ignoredOf = async (...job: Parameters<typeof plan>) => (await plan(...job)).ignoredSettings.join();
+    assert.equal(await ignoredOf({ quantizedBits: 4 }), '');
+    assert.match(await ignoredOf({ algorithm: 'TwoShot' }), /^communication\.algorithm has no effect on GPUs/);
+    assert.match(await ignoredOf({ quantizedBits: 4, gradientType: 'bf16' }), /^communication\.gradientPrecision/);
+    const model: TrainingProgram['model'] = (tf) =>
+      tf.sequential({ layers: [tf.layers.dense({ inputShape: [units], units, kernelConstraint: 'maxNorm' })] });
+    assert.match(await ignoredOf({ quantizedBits: 4 }, gpu, { ...program, model }), /without a trained matrix/);
+  });
+
+  it('plans and compiles no training step for a job that only evaluates', async () => {
+    const validated = { ...program, validation: { data: () => [] } };
+    const compile = async (computations: readonly unknown[]) => [`${computations.length} computations`];
+    const target = { ...gpu, compiler: { ...gpu.compiler!, compile } };
+    const planned = await plan({ batchSize: 4096, sharding: 'None', onlyEvaluates: true }, target, validated);
+    assert.deepEqual([planned.plan.steady.events, planned.plan.peak.bytes], [[], planned.plan.baseBytes]);
+    assert.deepEqual(planned.notes, [`${planned.validation!.evaluation.graph.nodes.length} computations`]);
+  });
+
+  it('validates in micro-batches', async () => {
+    const validated = { ...program, validation: { data: () => [] } };
+    const evaluationWith = async (microBatches: number) =>
+      (await plan({ batchSize: 4096, microBatches }, gpu, validated)).validation!.evaluation;
+    const whole = await evaluationWith(1);
+    const split = await evaluationWith(4);
+    assert.equal(split.batchSize, 1024);
+    assert.ok(split.extraBytes < 0.3 * whole.extraBytes);
+  });
+
+  it('estimates the attention of a CPU as XLA compiles it @native', async () => {
+    const config = { model_type: 'llama', num_hidden_layers: 1, hidden_size: 8, intermediate_size: 8, vocab_size: 8 };
+    const model: TrainingProgram['model'] = (tf) =>
+      fromConfig({ ...config, num_attention_heads: 2 }).build(tf, { sequenceLength: 256 });
+    const llama = { ...program, model, loss: 'sparseSoftmaxCrossEntropy' } as const;
+    const engine = await openTestEngine('xla');
+    const alone = { ranks: { worldSize: 1 }, singleRank: true };
+    const compiled = peakBytes(await plan(alone, targetOf(engine), llama));
+    const estimated = peakBytes(await plan(alone, estimatedTarget(engine.compiler!.settings, true), llama));
+    engine.dispose();
+    assert.ok(estimated >= compiled && estimated < 1.25 * compiled, `${estimated} for ${compiled}`);
+  });
+
   describe('with a pool', () => {
     const fixed = { batchSize: 16_384, forwardSegments: layers, sharding: 'None' } as const;
     const inPool = (poolBytes: number, more: Partial<BuildRequest> = {}, target = gpu) =>
@@ -189,6 +237,7 @@ describe('Planner', function () {
     const budgetBytes = await smallestBytes({ sharding: 'Full' });
     const pod = { hasSharedStorage: false };
     await assert.rejects(plan({ budgetBytes, pod }), /fits only with memory\.sharding: Full, .* ReadWriteMany/);
+    assert.equal((await plan({ budgetBytes, pod, sharding: 'Full' })).sharding.kind, 'Full');
     assert.equal(
       (await plan({ budgetBytes, pod, ranks: { worldSize, ranksPerPod: worldSize } })).sharding.kind,
       'Full',

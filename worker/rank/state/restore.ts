@@ -15,7 +15,6 @@ import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
 import type { Counters, TrainingState } from '../../checkpoint/state.ts';
 import { updatesAfter } from '../../compile/optimizer/update-schedule.ts';
-import { streamCount } from '../../data/shards/order.ts';
 import type { PinRevision } from '../../hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../storage/location.ts';
 import { storageError } from '../../storage/storage-error.ts';
@@ -123,10 +122,18 @@ export function checkResumable(
   if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
     const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
     const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
-    throw refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job, newStageAdvice(config, job));
+    throw refusal(
+      { reason: 'ModelChanged', problem, undo: 'the old model' },
+      job,
+      newStageAdvice(config, job, stored.path),
+    );
   }
   if (refused === undefined) return;
-  throw refusal(refused, job, refused.reason === 'ProgramChanged' ? newStageAdvice(config, job) : undefined);
+  throw refusal(
+    refused,
+    job,
+    refused.reason === 'ProgramChanged' ? newStageAdvice(config, job, stored.path) : undefined,
+  );
 }
 
 export const resumeAdvice = (job: string, undo: string) =>
@@ -236,16 +243,6 @@ export interface Resumed {
   warnings: Warning[];
 }
 
-/**
- * For a sharded dataset. A checkpoint of 0.3 lacks the number of streams, which fixes the order of the samples. It
- * follows from the ranks that saved the checkpoint, and the job may have others now.
- */
-export function withDataStreams(restored: Restored): Restored {
-  const { state, history, outcome } = restored;
-  if (history === undefined || outcome !== undefined) return restored;
-  return { ...restored, state: { ...state, dataStreams: streamCount(state, history.workers) } };
-}
-
 /** Completes an identity for a job that trains from `start` to `steps`. */
 export function withDuration(identity: JobIdentity, start: TrainingState, steps: number): JobIdentity {
   const totalUpdates = updatesAfter(steps, start, identity.schedule.accumulationSteps);
@@ -289,11 +286,14 @@ export function resume(
   return { state, history, warnings: [...lost, ...warnings] };
 }
 
-/** A resume continues the counters, the schedule and DPO's reference, which a second stage must not. */
-function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string): string {
+/**
+ * A resume continues the counters, the schedule and DPO's reference, which a second stage must not.
+ * @param checkpoint of a job that may not have finished
+ */
+function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
   const source = isS3(job) ? job : `job:${job}`;
-  const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${source}' in the program`;
+  const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${checkpoint ?? source}' in the program`;
   return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }
 
