@@ -9,7 +9,7 @@ import { readWeights } from '../model-files/read-weights.ts';
 import { materialize } from '../model-files/testing/materialize.ts';
 import { defaultStorage } from '../storage/open-storage.ts';
 import { chunksOf } from '../storage/storage.ts';
-import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
+import { indexName, type SafetensorsOptions, safetensorsFile, shardedSafetensors } from './safetensors-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 
 function modelOf(values: readonly (readonly number[])[], { isFrozen = false, config = {} } = {}) {
@@ -106,6 +106,14 @@ describe('a Hugging Face export', () => {
     addLowRank(weight.data, { left: left.data, right: right.data, rank, scale: 0.1 });
     const expected = roundToHalves(weight.data, 'bfloat16', undefined, crc32('weight'));
     assert.ok(Buffer.concat(parts).equals(new Uint8Array(expected.buffer)));
+  });
+
+  it('passes all shards through the same memory', async () => {
+    const tensors = ['a', 'b', 'c'].map((name) => ({ name, shape: [1], data: Float32Array.of(1) }));
+    const buffers = new Set<ArrayBufferLike>();
+    for (const { content } of shardedSafetensors(tensors, {}, { maxShardBytes: 4 }))
+      for await (const { buffer } of chunksOf(content)) if (buffer instanceof SharedArrayBuffer) buffers.add(buffer);
+    assert.equal(buffers.size, 1);
   });
 
   it('keeps NaN, infinity and the sign of zero in trained weights', async () => {

@@ -2,7 +2,7 @@ import { crc32 } from 'node:zlib';
 import { safetensorsHeader } from '../checkpoint/format.ts';
 import type { ElementRange } from '../checkpoint/shards.ts';
 import { chunkBytes, floatsIn, totalBytes } from '../checkpoint/state-buffer.ts';
-import { mapInOrder, poolFor, runOnValues } from '../checkpoint/tasks/pool.ts';
+import { borrowShared, mapInOrder, poolFor, runOnValues } from '../checkpoint/tasks/pool.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { ModelFile } from '../model-files/layers-format.ts';
 import { bfloat16ReaderOf, type ModelTensor, readTensor } from '../model-files/source-tensor.ts';
@@ -113,13 +113,15 @@ function partsOf(tensor: TypedTensor): Part[] {
 }
 
 /** Reads, merges and rounds several parts at once, also of different tensors, while earlier ones are written. */
-function storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uint8Array> {
+async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uint8Array> {
   const parts = tensors.flatMap(partsOf);
   const bufferBytes = 4 * parts.reduce((most, { first, end }) => Math.max(most, end - first), 0);
+  using borrowed = new DisposableStack();
   const buffers: SharedArrayBuffer[] = [];
+  const bufferOf = (slot: number) => (buffers[slot] ??= borrowed.use(borrowShared(bufferBytes)).buffer);
   // Besides the parts that threads compute, one is being read and one written.
   const slots = poolFor(totalBytes(tensors)).threads + 2;
-  return mapInOrder(parts, slots, (part, slot) => encode(part, (buffers[slot] ??= new SharedArrayBuffer(bufferBytes))));
+  yield* mapInOrder(parts, slots, (part, slot) => encode(part, bufferOf(slot)));
 }
 
 /** Returns the start of `buffer`. Values that stay in bfloat16 are never widened outside the processor's cache. */

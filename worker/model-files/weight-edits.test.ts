@@ -1,7 +1,19 @@
 import assert from 'node:assert/strict';
+import { setImmediate } from 'node:timers/promises';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import * as fc from 'fast-check';
 import { loadTensor, type ModelTensor, readTensor } from './source-tensor.ts';
-import { roundedToNf4, selectRows, transposed, withLowRankUpdate, withMeanRows, withRows } from './weight-edits.ts';
+import {
+  loadUpdate,
+  lowRanksOf,
+  roundedToNf4,
+  selectRows,
+  transposed,
+  withLowRankUpdate,
+  withMeanRows,
+  withRows,
+} from './weight-edits.ts';
 
 /** Streams small integers, five at a time through one buffer, as a file does. */
 function matrix(rows: number, columns: number, seed: number): ModelTensor & { at: (i: number, j: number) => number } {
@@ -54,5 +66,33 @@ describe('an edited weight', () => {
       }
     });
     await fc.assert(property, { numRuns: 50 });
+  });
+});
+
+describe('the adapter of a stack of experts', () => {
+  /** A weak reference keeps its target until the current task ends. */
+  async function collectGarbage(): Promise<void> {
+    await setImmediate();
+    setFlagsFromString('--expose-gc');
+    runInNewContext('gc()');
+  }
+
+  it('is read once and then released, although the gate and the up projection both read its right factor', async () => {
+    let reads = 0;
+    async function* chunks() {
+      reads++;
+      yield new Float32Array(4 * 3);
+    }
+    const left = { name: 'b', shape: [4, 2, 1], data: new Float32Array(4 * 2) };
+    const updates = lowRanksOf({ left, right: { name: 'a', shape: [4, 1, 3], chunks }, scale: 1 }, 2);
+    const load = (at: number) => loadUpdate(updates[at]!, { first: 0, end: 3 });
+    for (const at of updates.keys()) {
+      if (at === 6) await collectGarbage();
+      await load(at);
+    }
+    assert.equal(reads, 1);
+    await collectGarbage();
+    await load(0);
+    assert.equal(reads, 2);
   });
 });

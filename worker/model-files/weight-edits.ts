@@ -1,6 +1,6 @@
 import { type ElementRange, overlap, wholeTensor } from '../checkpoint/shards.ts';
 import { chunkBytes } from '../checkpoint/state-buffer.ts';
-import { runOnValues } from '../checkpoint/tasks/pool.ts';
+import { borrowShared, runOnValues } from '../checkpoint/tasks/pool.ts';
 import type { LowRankUpdate } from '../engine/host-kernels.ts';
 import { nf4BlockSize } from '../engine/nf4.ts';
 import { elementsOf } from '../engine/tensor.ts';
@@ -185,9 +185,6 @@ export function roundedToNf4(weight: ModelTensor): StreamedTensor {
   });
 }
 
-/** V8 collects the whole heap after every few large allocations. */
-const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
-
 /**
  * A tensor that is computed in parts of at most a chunk, in shared memory.
  * @param unit a part starts at a multiple of these elements, and ends at one or with the tensor
@@ -200,12 +197,10 @@ export function inParts(
 ): StreamedTensor {
   const partLength = unit * Math.max(1, Math.floor(chunkBytes / 4 / unit));
   async function* chunks({ first, end } = wholeRange({ shape })) {
-    const spare = 4 * partLength <= chunkBytes ? spareBuffers.pop()?.deref() : undefined;
-    const buffer = spare ?? new SharedArrayBuffer(Math.max(chunkBytes, 4 * partLength));
-    using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
+    using borrowed = borrowShared(4 * partLength);
     const unitsEnd = Math.min(elementsOf(shape), Math.ceil(end / unit) * unit);
     for (let start = first - (first % unit); start < end; start += partLength) {
-      const values = new Float32Array(buffer, 0, Math.min(partLength, unitsEnd - start));
+      const values = new Float32Array(borrowed.buffer, 0, Math.min(partLength, unitsEnd - start));
       await fill(values, start);
       yield values.subarray(Math.max(0, first - start), end - start);
     }
@@ -222,23 +217,20 @@ export function buffered(tensor: ModelTensor): ModelTensor {
 
 const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
 
-/** The values are kept until as many have been read as there are, and then until they are garbage collected. */
+/** The values are kept until the last of them is read, and then until they are garbage collected. */
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
   let kept: Promise<Float32Array> | undefined;
   let recent: WeakRef<Promise<Float32Array>> | undefined;
-  let unread = 0;
   const start = () => {
     kept = compute();
     recent = new WeakRef(kept);
-    unread = elementsOf(shape);
     // A write that is retried computes them again.
     kept.catch(() => (kept = recent = undefined));
     return kept;
   };
   async function* chunks({ first, end } = wholeRange({ shape })) {
     const values = kept ?? recent?.deref() ?? start();
-    unread -= end - first;
-    if (unread <= 0) kept = undefined;
+    if (end >= elementsOf(shape)) kept = undefined;
     yield (await values).subarray(first, end);
   }
   return { name, shape, chunks };

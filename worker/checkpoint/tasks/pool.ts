@@ -4,7 +4,7 @@ import type { Floats } from '../../engine/tensor.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { ReadableFile } from '../file.ts';
-import { type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
+import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 
 /** Eight threads hash faster than most storage writes. */
@@ -60,9 +60,19 @@ export function runOnValues<T extends Task>(task: T, data: Floats): Promise<Task
   return run(task, { name: '', shape: [data.length], data });
 }
 
+const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
+
+/** Lends at least `bytes` of shared memory. V8 does not count it, so a new buffer for each file would pile up. */
+export function borrowShared(bytes: number): { buffer: SharedArrayBuffer } & Disposable {
+  const spare = spareBuffers.pop()?.deref();
+  const buffer = spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(Math.max(chunkBytes, bytes));
+  return { buffer, [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
+}
+
 /** The SHA-256 of a file, in hexadecimal. One thread of the pool computes it, unless the file is small. */
 export async function hashFile(file: ReadableFile, onRead: (bytes: number) => void): Promise<string> {
-  const data = new Float32Array(new SharedArrayBuffer(4 * Math.ceil(Math.min(hashedBytes, file.bytes) / 4)));
+  using borrowed = borrowShared(hashedBytes);
+  const data = new Float32Array(borrowed.buffer);
   const tensor = { name: '', shape: [data.length], data };
   const thread = file.bytes > smallStateBytes ? acquire() : undefined;
   using _ = { [Symbol.dispose]: () => thread && release(thread) };

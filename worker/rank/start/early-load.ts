@@ -28,8 +28,8 @@ interface Parts {
 }
 
 /**
- * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. The other ranks learn of its plan only afterwards,
- * so it tells them the layout of the state beforehand.
+ * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. The other ranks learn of its plan
+ * only afterwards, so it tells them the layout of the state beforehand.
  */
 export class EarlyLoad {
   readonly #context: Context;
