@@ -51,6 +51,15 @@ describe('a failing node', () => {
     assert.equal(cluster.status.avoidedNodes, undefined);
   });
 
+  it('is not the node that happens to report a failure of the whole group first', () => {
+    for (const exitCode of [11, 22, 23]) {
+      const cluster = runningCluster();
+      failOn(cluster, exitCode);
+      failOn(cluster, exitCode);
+      assert.deepEqual([cluster.status.failures?.length, cluster.status.avoidedNodes], [2, undefined]);
+    }
+  });
+
   it('is allowed again without delay if the job fits nowhere else', () => {
     const cluster = runningCluster();
     failOn(cluster, 137);

@@ -13,7 +13,10 @@ const avoidForMs = 3_600_000;
 /** Reason of the restart after which avoidance is only a preference. */
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
-/** These classes are no fault of a node: the worker was stopped from outside, or another one has failed. */
+/**
+ * These classes say nothing about their node: the worker was stopped from outside, another one has failed, or all fail
+ * alike and it was only the first to exit.
+ */
 const unrelated: ReadonlySet<string> = new Set<CauseClass>([
   'evicted',
   'podDeleted',
@@ -21,6 +24,9 @@ const unrelated: ReadonlySet<string> = new Set<CauseClass>([
   'exitCodeUnknown',
   'peerLost',
   'fenced',
+  'allReduceTimeout',
+  'networkFailed',
+  'credentials',
 ]);
 
 /** These classes stay with their node. Any other may come from the job or its storage, and follow it everywhere. */
