@@ -22,14 +22,13 @@ import type { NetworkPolicy, Node, PersistentVolume, Pod, Service } from '../kub
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
-import { isTrue } from './conditions.ts';
 import type { TimeLeft } from './delays.ts';
 import { isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
 import { withLoweredBudget } from './failure/memory-retries.ts';
-import { type Poll, seemsToTrain, type Testimony } from './failure/testimony.ts';
+import type { Poll, Testimony } from './failure/testimony.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
@@ -137,12 +136,11 @@ export function observe(
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
   const testimonies = isPollCurrent ? poll.testimonies : [];
-  const isTraining = isTrue(written.data ?? {}, 'Running') && seemsToTrain(testimonies);
   // Sort by name so that plans are deterministic.
   const owned = caches.pods
     .indexed(key)
     .filter(isOwned)
-    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, isTraining && !isStandby(pod)))
+    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, testimonies))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const pods = owned.filter((pod) => !isStandby(pod));
   const service = caches.services.get(key);

@@ -15,8 +15,8 @@ export interface SizeFacts {
   holdMs: number;
   /** How long the job took to start and restore its state, which is the price of a resize. Undefined if unknown. */
   startupMs: number | undefined;
-  /** Whether an attempt has failed, so that the job is not simply waiting for its first nodes. */
-  hasFailed: boolean;
+  /** How long the job had been starting when it first failed. Undefined if it simply waits for its first nodes. */
+  abortedStartMs: number | undefined;
   /** Growths of the last hours, including those that did not get their workers. */
   recentGrowths: number;
   /** Attempts that have ended with an eviction or a lost node. */
@@ -63,9 +63,10 @@ export function sizeInsteadOf(excluded: number, sizes: readonly number[]): numbe
  * A shrink that turns out to be needless costs one more start, for the growth. Most shortages last, so the job waits
  * for a quarter of that. Each further disruption halves the delay, or the job would keep waiting for a node that flaps.
  */
-function shrinkDelayMs({ startupMs, hasFailed, holdMs, recentDisruptions }: SizeFacts): number {
-  const isNew = startupMs === undefined && !hasFailed;
-  const wantedMs = isNew ? usualPatienceMs : Math.max(shortPatienceMs, (startupMs ?? 0) / 4);
+function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
+  // An aborted start includes the wait for nodes, so it cannot justify more than the usual patience.
+  const priceMs = startupMs ?? Math.min(abortedStartMs, 4 * usualPatienceMs);
+  const wantedMs = Math.max(shortPatienceMs, priceMs / 4);
   const patienceMs = Math.min(wantedMs, holdMs / 2);
   const shortenedMs = patienceMs / 2 ** Math.max(0, recentDisruptions - 1);
   return Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs));

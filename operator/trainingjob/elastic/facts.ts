@@ -5,7 +5,7 @@ import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
-import { lossOf, nodeLossOf } from '../failure/lost-nodes.ts';
+import { lossOf, nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
@@ -40,13 +40,13 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
     spare: canGrow(status) ? roomForMoreWorkers(observed, job) : 0,
     holdMs,
     startupMs: startupMsOf(status),
-    hasFailed: (status.failures ?? []).length > 0,
+    abortedStartMs: abortedStartMsOf(status),
     recentGrowths: attemptedGrowths.filter(({ time }) => isWithin(growthWindowMs, time)).length,
     recentDisruptions: disruptions.filter(({ time }) => isWithin(disruptionWindowMs, time)).length,
   };
 }
 
-/** Rank 0 measures its start without the wait for nodes. Before its first step, only a running job knows the time. */
+/** Rank 0 measures its start from that of its process. Before its first step, only a running job knows the time. */
 function startupMsOf(status: TrainingJobStatus): number | undefined {
   const phases = status.progress?.timeToFirstStep;
   if (phases !== undefined) return 1000 * Object.values(phases).reduce((sum, seconds) => sum + Number(seconds), 0);
@@ -54,6 +54,12 @@ function startupMsOf(status: TrainingJobStatus): number | undefined {
   return (
     Date.parse(conditionOf(status, 'Running')!.lastTransitionTime) - Date.parse(status.attemptStartTime ?? '') || 0
   );
+}
+
+function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): number | undefined {
+  const first = failures?.at(-1);
+  // The loss of a node is noticed late.
+  return first && (Date.parse(first.time) - nodeVerdictMs - Date.parse(startTime) || 0);
 }
 
 /** Whether Kueue manages the job, admitted or not. */
@@ -84,7 +90,8 @@ function placedWorkers(observed: Observed, size: number): number | undefined {
 
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
   const placed = members.filter((pod) => !pending.includes(pod) && !isLost(pod)).length;
-  const isShort = placed < size && pending.every((pod) => isReasonToShrink(pod, observed));
+  const lacksNode = members.length < size || pending.length > 0;
+  const isShort = lacksNode && pending.every((pod) => isReasonToShrink(pod, observed));
   return isShort ? placed : undefined;
 }
 

@@ -2,9 +2,11 @@ import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import type { Cache } from '../../kube/store.ts';
-import { isTrue } from '../conditions.ts';
+import { isBetweenAttempts, isTrue } from '../conditions.ts';
+import { isStandby } from '../desired/labels.ts';
 import { hasFailedAdmission, hasVanished, isShuttingDown } from '../kubernetes-messages.ts';
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
+import { hasAnswered, seemsToTrain, type Testimony } from './testimony.ts';
 
 const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeRestarted'] as const;
 
@@ -77,19 +79,22 @@ export function isOfLostNode({ class: kind, reason }: Failure): boolean {
 
 /**
  * Gives a pod on a lost node the condition DisruptionTarget, so that it counts as evicted at once. Kubernetes does that
- * only after the pod's toleration, or after the worker has been taken for failed.
- * @param isTraining the group still trains, so an unreachable node is up, and even an eviction does not reach its pod
+ * only after the pod's toleration, or after the worker has been taken for failed. An unreachable node is up if the
+ * group still trains, and even an eviction then does not reach its pod. So it is if its starting worker answers.
  */
 export function withNodeLoss(
   pod: Pod,
   nodes: Cache<Node> | undefined,
   job: TrainingJobStatus,
-  isTraining: boolean,
+  testimonies: readonly Testimony[],
 ): Pod {
   const { conditions = [] } = pod.status ?? {};
   const current = nodeLossOf(pod, nodes);
-  const isInGroup = attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
-  if (current?.reason === 'NodeUnreachable' && isTraining && isInGroup) {
+  const isInGroup = !isStandby(pod) && attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
+  const mayBeUp = current?.reason === 'NodeUnreachable' && isInGroup;
+  const isRunning = isTrue(job, 'Running');
+  if (mayBeUp && !isRunning && !isBetweenAttempts(job) && hasAnswered(testimonies, pod.metadata.name)) return pod;
+  if (mayBeUp && isRunning && seemsToTrain(testimonies)) {
     const { deletionTimestamp: _, ...metadata } = pod.metadata;
     return {
       ...pod,

@@ -86,6 +86,17 @@ describe('a node that is turned off', () => {
     assert.deepEqual(sizesOf(cluster), [2]);
   });
 
+  it('makes a job wait longer too if it has spent minutes on its first start', () => {
+    const cluster = new SimulatedNodes(3, elastic);
+    cluster.startSeconds = 600;
+    cluster.advance(400);
+    cluster.breakNode('n1', 'off');
+    cluster.advance(110);
+    assert.deepEqual(sizesOf(cluster), []);
+    cluster.advance(15);
+    assert.deepEqual(sizesOf(cluster), [2]);
+  });
+
   it('does not count if its worker received SIGTERM 30 s earlier', () => {
     for (const maxRestarts of [0, 1]) {
       const cluster = after(phases.training, 4, fixed, { failurePolicy: { maxRestarts } });
@@ -149,9 +160,32 @@ describe('a node whose pod network is broken', () => {
       }
     });
   }
+
+  it('gets the time to heal that the job allows for a heartbeat', () => {
+    const cluster = after(phases.pulling, 3, fixed, { communication: { heartbeatTimeoutSeconds: 120 } });
+    cluster.breakNode('n1', 'podsCut');
+    cluster.advance(120);
+    cluster.healNode('n1');
+    assertRecovers(cluster, 0);
+    assert.equal(cluster.status.attempt, 1);
+  });
 });
 
 describe('a node whose kubelet is cut off from the API server', () => {
+  it('does not interrupt a long start, also if that happens to all nodes at once', () => {
+    for (const nodes of [['n0'], ['n1'], ['n0', 'n1', 'n2']]) {
+      const cluster = new SimulatedNodes(3, elastic);
+      cluster.startSeconds = 200;
+      cluster.advance(phases.loading);
+      for (const node of nodes) cluster.breakNode(node, 'apiCut');
+      cluster.advance(150);
+      if (nodes.length > 1) for (const node of nodes) cluster.healNode(node);
+      cluster.advance(60);
+      assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 1 });
+      assert.equal(cluster.requested.reportSource?.isStarting, undefined, 'the status shows the progress');
+    }
+  });
+
   it('does not interrupt training or keep the job from succeeding, even after its pod is evicted', () => {
     for (const steps of [100, 500]) {
       const training = { program: { builtin: 'mnist' }, globalBatchSize: 12, steps };

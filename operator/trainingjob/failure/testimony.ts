@@ -20,3 +20,7 @@ export interface Poll {
 export function seemsToTrain(testimonies: readonly Testimony[]): boolean {
   return testimonies[0]?.isSilent !== true && testimonies.every(({ lostPeer }) => lostPeer === undefined);
 }
+
+export function hasAnswered(testimonies: readonly Testimony[], pod: string): boolean {
+  return testimonies.some((each) => each.pod === pod && each.isSilent !== true);
+}

@@ -83,7 +83,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     delaysMs.push(waitMs);
   }
 
-  const allReady = members.length === size && members.every(({ state }) => isUp(state));
+  const seemsUp = readinessAmong(members, observed);
+  const allReady = members.length === size && members.every(seemsUp);
   const isRunning = isTrue(status, 'Running') || allReady;
   const startup = isRunning ? undefined : checkStartup(observed, job, members);
   if (startup?.kind === 'timedOut') return endAttempt(observed, job, startup.termination);
@@ -121,7 +122,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const began = isRunning && !isTrue(status, 'Running');
   const weights = conditionOf(next, 'InitialWeightsMatched');
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
-  const source = reportSource(job, attempt, members, isRejoining);
+  const source = reportSource(job, attempt, members, (zero) => isRejoining || !seemsUp(zero));
   return {
     actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
     status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
@@ -184,6 +185,13 @@ function untilSuccessMs(observed: Observed, { members, terminations }: Group): n
   return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
 }
 
+/** Workers become ready together, so one whose kubelet is silent is ready if a worker on another node is. */
+function readinessAmong(members: readonly Member[], { nodes }: Observed): (member: Member) => boolean {
+  const isUnreported = ({ pod }: Member) => nodeLossOf(pod, nodes) !== undefined;
+  const isAnyUp = members.some((member) => isUp(member.state) && !isUnreported(member));
+  return (member) => isUp(member.state) || (isAnyUp && member.state.kind === 'running' && isUnreported(member));
+}
+
 /** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */
 function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | undefined): DesiredCondition {
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
@@ -243,7 +251,7 @@ function reportSource(
   { uid, spec: jobSpec }: Job,
   attempt: number,
   members: readonly Member[],
-  isRejoining: boolean,
+  isStarting: (zero: Member) => boolean,
 ): ReportSource | undefined {
   const running = members.filter(({ pod, state }) => state.kind === 'running' && pod.status?.podIP !== undefined);
   const zero = running.find(({ pod }) => indexOf(pod) === 0);
@@ -261,7 +269,7 @@ function reportSource(
     address: pod.status!.podIP!,
     port: publishedPort(pod, metrics),
   }));
-  return { uid, attempt, workers, ...((!isUp(zero.state) || isRejoining) && { isStarting: true }) };
+  return { uid, attempt, workers, ...(isStarting(zero) && { isStarting: true }) };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {

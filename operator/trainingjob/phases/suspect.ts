@@ -11,8 +11,7 @@ import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from
 
 /** Time for a worker to exit or become ready, and for its kubelet to report that. */
 export const kubeletDelayMs = 10_000;
-/** How long two started workers may fail to connect. It outlasts the 30 s for which DNS caches an address. */
-const connectMs = 40_000;
+const dnsCacheMs = 30_000;
 
 /** `from` has no contact with `to`. */
 interface Accusation {
@@ -51,6 +50,8 @@ export function unresponsiveWorker(
     ...(against?.lostRank !== undefined && { rank: against.lostRank }),
     ...(!isCertain && { node: undefined }),
   };
+  // Two started workers may fail to connect for as long as two connected ones may be silent.
+  const connectMs = Math.max(dnsCacheMs, 1000 * job.spec.communication.heartbeatTimeoutSeconds) + kubeletDelayMs;
   const leftMs =
     losses.length > 0 ? timeLeft('unresponsive', kubeletDelayMs) : timeLeft(`reach ${pod.metadata.name}`, connectMs);
   return { termination, leftMs };
