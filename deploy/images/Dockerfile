@@ -4,12 +4,14 @@
 #   docker build -f deploy/images/Dockerfile --target worker -t hayate-worker .
 #
 # Targets: operator, worker, worker-gpu. See docs/guides/images.md.
+# Docker without BuildKit runs every stage before its target, so each stage comes as late as it can.
 
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
 
 # npm can install packages for any platform, so this stage runs on the build platform, without emulation.
-FROM --platform=$BUILDPLATFORM ${NODE_IMAGE} AS manifests
+# Docker without BuildKit does not set BUILDPLATFORM, and takes `linux` for its own.
+FROM --platform=${BUILDPLATFORM:-linux} ${NODE_IMAGE} AS manifests
 WORKDIR /app
 COPY LICENSE NOTICE package.json package-lock.json .npmrc ./
 COPY crds/package.json crds/
@@ -21,6 +23,16 @@ COPY deploy/images/install-packages.sh deploy/images/notices.ts /
 
 FROM manifests AS operator-packages
 RUN sh /install-packages.sh operator
+
+FROM ${NODE_IMAGE} AS operator
+LABEL org.opencontainers.image.title="Hayate operator" org.opencontainers.image.licenses="Apache-2.0"
+WORKDIR /app
+COPY --from=operator-packages /app ./
+COPY deploy/images/early-sigterm.ts ./
+COPY crds crds
+COPY operator operator
+USER 1000:1000
+ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"]
 
 FROM manifests AS worker-packages
 ARG TARGETARCH
@@ -41,20 +53,6 @@ ENV XDG_CACHE_HOME=/var/cache
 FROM installer AS xla-cpu
 RUN mkdir /var/cache/hayate && if [ "$(node -p process.arch)" = x64 ]; then node worker/engine/install/main.ts cpu; fi
 
-# XLA's CUDA plugin and the CUDA libraries (a 1.3 GB download).
-FROM installer AS xla-gpu
-RUN node worker/engine/install/main.ts gpu
-
-FROM ${NODE_IMAGE} AS operator
-LABEL org.opencontainers.image.title="Hayate operator" org.opencontainers.image.licenses="Apache-2.0"
-WORKDIR /app
-COPY --from=operator-packages /app ./
-COPY deploy/images/early-sigterm.ts ./
-COPY crds crds
-COPY operator operator
-USER 1000:1000
-ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"]
-
 FROM ${NODE_IMAGE} AS worker
 LABEL org.opencontainers.image.title="Hayate worker" \
       org.opencontainers.image.licenses="Apache-2.0 AND LGPL-3.0-or-later"
@@ -70,6 +68,10 @@ USER 1000:1000
 # Fills Node's compile cache for this user. Otherwise every thread of every rank would strip the types again.
 RUN node --import ./worker/rank/attempts.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
+
+# XLA's CUDA plugin and the CUDA libraries (a 1.3 GB download).
+FROM installer AS xla-gpu
+RUN node worker/engine/install/main.ts gpu
 
 # The libraries come first: they are the largest layer, and stay the same from one version of Hayate to the next.
 FROM ${NODE_IMAGE} AS worker-gpu

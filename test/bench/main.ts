@@ -19,6 +19,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   membership: () => import('./membership.ts'),
   memory: () => import('./memory.ts'),
   recovery: () => import('./recovery.ts'),
+  restarts: () => import('./restarts.ts'),
   nodes: () => import('./nodes/main.ts'),
   planning: () => import('./planning/main.ts'),
   operator: () => import('./operator/main.ts'),

@@ -32,6 +32,11 @@ export class Buildah {
     await this.#run('push', '--tls-verify=false', image);
   }
 
+  /** Like `docker save`. */
+  async save(image: string, file: string): Promise<void> {
+    await this.#run('push', image, `docker-archive:${file}:${image}`);
+  }
+
   async #run(...args: readonly string[]): Promise<string> {
     const { stdout } = await execute('buildah', args, { env: { ...process.env, ...this.env }, maxBuffer: 2 ** 26 });
     return stdout.trim();

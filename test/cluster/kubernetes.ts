@@ -5,6 +5,8 @@ import { promisify } from 'node:util';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
+import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import { chart } from '../chart/helm.ts';
 import { waitForJob } from '../e2e/local-cluster.ts';
 
@@ -18,6 +20,12 @@ export const client = new KubeClient({
   clock: systemClock,
   random: Math.random,
 });
+
+/** A reflector of all namespaces. */
+export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector<T> {
+  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError: console.error };
+  return new Reflector<T>({ ...options, resource });
+}
 
 /** Runs a program with `input` on stdin and resolves with its stdout. On failure, the error includes stderr. */
 export async function run(program: string, args: readonly string[], input = ''): Promise<string> {

@@ -5,6 +5,7 @@ import { parseArgs } from 'node:util';
 import { installXla } from '@hayate/worker/engine/install/install.ts';
 import { withLock } from '@hayate/worker/engine/install/lock.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
+import { installSeaweedFs } from '../../worker/storage/testing/s3-server.ts';
 import { findPrometheus } from '../chart/dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
 import { cacheDirectory } from './cache.ts';
@@ -15,6 +16,7 @@ import { UnavailableError, unmetRequirements } from './requirements.ts';
 
 const usage = `usage: npm run test:cluster -- [--minutes N] [--strict] [--build-only] [--control-plane] [-- COMMAND...]
 Starts a Kubernetes cluster of one node on this machine and runs the tests of test/cluster on it, or COMMAND.
+They can add more nodes with the command \`nodes\`.
 Exits with 77 (skipped) if this machine cannot run a cluster.
   --build-only     only fills the caches: the binaries of the node, and the layers of the images
   --control-plane  starts no kubelet and builds no images; runs only the scheduling tests, on fake nodes
@@ -98,6 +100,7 @@ async function runOnCluster(
   if (kind === 'node') {
     // Download them now, since the node's network has no internet access. A test repeats a job locally, on XLA.
     findPrometheus('prometheus');
+    await installSeaweedFs();
     await installXla('cpu', process.env, console.log);
   }
   const node = await startNode(binaries, kind).catch((cause: Error) => {
@@ -112,7 +115,7 @@ async function runOnCluster(
         NODE_COMPILE_CACHE: cacheDirectory('modules'),
         ...process.env,
         ...release?.env,
-        PATH: `${binaries}:${process.env['PATH']}`,
+        PATH: [binaries, path.join(import.meta.dirname, 'node'), process.env['PATH']].join(':'),
         KUBECONFIG: path.join(node.files, 'kubeconfig'),
         HAYATE_TEST_NODE: String(node.pid),
         HAYATE_TEST_UNTIL_MS: String(untilMs),

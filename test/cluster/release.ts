@@ -12,12 +12,14 @@ import { UnavailableError } from './requirements.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const execute = promisify(execFile);
+const dockerfile = readFileSync(path.join(root, 'deploy/images/Dockerfile'), 'utf8');
+export const baseImage = /^ARG NODE_IMAGE=(.*)$/m.exec(dockerfile)?.[1] ?? '';
 
 /** A release of this checkout. Serving `directory` on `port` makes its references valid again. */
 export interface TestRelease extends Disposable {
   directory: string;
   port: number;
-  /** For the tests: HAYATE_TEST_REGISTRY, HAYATE_TEST_DIST, and what `npm run release` needs. */
+  /** For the tests: HAYATE_TEST_REGISTRY, HAYATE_TEST_DIST, HAYATE_TEST_WORKER_IMAGE, and what `npm run release` needs. */
   env: Record<string, string>;
 }
 
@@ -39,11 +41,13 @@ export async function releaseLocally(binaries: string, images: readonly string[]
   cleanup.defer(remove);
   using server = await startRegistry({ directory });
   const [registry, dist] = [`localhost:${server.port}/ml`, path.join(directory, 'dist')];
+  const workerImage = `${registry}/hayate-worker:${version}`;
   const env = {
     ...buildah.env,
     HELM: path.join(binaries, 'helm'),
     HAYATE_TEST_REGISTRY: registry,
     HAYATE_TEST_DIST: dist,
+    HAYATE_TEST_WORKER_IMAGE: workerImage,
   };
   console.log(`releasing the chart and the images ${images.join(', ')} to ${registry}`);
   await runRelease(['--registry', registry, '--output', dist, '--images', ...images], env);
@@ -54,15 +58,15 @@ export async function releaseLocally(binaries: string, images: readonly string[]
     path.join(examples, 'Dockerfile'),
     examples,
     '--from',
-    `${registry}/hayate-worker:${version}`,
+    workerImage,
   );
   await buildah.push(custom);
   cleanup.move();
   return { directory, port: server.port, env, [Symbol.dispose]: remove };
 }
 
-/** Layers are cached until the end of the month, to pick up Debian updates. */
-async function openBuildah(now: Date): Promise<Buildah> {
+/** Its storage has {@link baseImage}. Layers are cached until the end of the month, to pick up Debian updates. */
+export async function openBuildah(now: Date): Promise<Buildah> {
   const [cache, month] = [cacheDirectory('images'), now.toISOString().slice(0, 7)];
   mkdirSync(path.join(cache, month), { recursive: true });
   for (const other of readdirSync(cache)) {
@@ -72,11 +76,9 @@ async function openBuildah(now: Date): Promise<Buildah> {
     rmSync(path.join(cache, other), { recursive: true });
   }
   const buildah = new Buildah(path.join(cache, month));
-  const base =
-    /^ARG NODE_IMAGE=(.*)$/m.exec(readFileSync(path.join(root, 'deploy/images/Dockerfile'), 'utf8'))?.[1] ?? '';
-  if (await buildah.has(base)) return buildah;
+  if (await buildah.has(baseImage)) return buildah;
   console.log('building a base image from Debian packages');
-  await buildNodeImage(buildah, base).catch((cause: Error) => {
+  await buildNodeImage(buildah, baseImage).catch((cause: Error) => {
     throw new UnavailableError(`The base image could not be built: ${cause.message}`, { cause });
   });
   return buildah;

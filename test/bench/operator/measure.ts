@@ -3,9 +3,9 @@ import { loadavg } from 'node:os';
 import { setTimeout } from 'node:timers/promises';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
-import { client, kubectl } from '../../cluster/kubernetes.ts';
+import { client, kubectl, reflectorOf } from '../../cluster/kubernetes.ts';
 import { gpuJob, operatorUrl, spawnOperator, until } from '../../cluster/scheduling/control-plane.ts';
-import { FakeNodes, gpusPerNode, reflectorOf } from '../../cluster/scheduling/fake-nodes.ts';
+import { FakeNodes, gpusPerNode } from '../../cluster/scheduling/fake-nodes.ts';
 import { thisMachine } from '../document.ts';
 import type { Settings } from './main.ts';
 

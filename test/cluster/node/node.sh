@@ -18,9 +18,11 @@ mount --bind "$1" /mnt/bin
 mount --bind "$3" /var
 mount -t tmpfs tmpfs /run
 mkdir -p /var/{log,tmp}
+echo "$4" >/run/cgroup
 export PATH=/mnt/bin:$PATH KUBECONFIG=/var/kubeconfig
 
-# The network is isolated. The Service IPs of the API server and DNS are assigned directly to the node.
+# The network is isolated, except from the nodes that `nodes` adds. The Service IPs of the API server and DNS are
+# assigned directly to the node.
 ip=10.99.0.1
 ip link set lo up
 ip link add node0 type bridge

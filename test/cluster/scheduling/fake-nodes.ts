@@ -1,24 +1,15 @@
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { type ContainerStatus, type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
-import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
-import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import { type PodApi, startKubelet } from '../../../deploy/local/kubelet/kubelet.ts';
 import { podApi } from '../../../deploy/local/kubelet/pod-api.ts';
 import { runDirectory } from '../../../deploy/local/kubelet/pod-process.ts';
 import { PortAllocator } from '../../../deploy/local/kubelet/port-allocator.ts';
-import { apply, client, kubectl } from '../kubernetes.ts';
+import { apply, client, kubectl, reflectorOf } from '../kubernetes.ts';
 import { files } from './control-plane.ts';
 
 export const gpusPerNode = 8;
-
-/** A reflector of all namespaces. */
-export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector<T> {
-  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError: console.error };
-  return new Reflector<T>({ ...options, resource });
-}
 
 /**
  * Nodes `fake-0`, `fake-1`, ... and their kubelets. A bound pod is ready at once, and a deleted one is gone at once.

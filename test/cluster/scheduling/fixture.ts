@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
-import { client, kubectl } from '../kubernetes.ts';
+import { client, kubectl, reflectorOf } from '../kubernetes.ts';
 import { gpuJob, until } from './control-plane.ts';
-import { FakeNodes, reflectorOf } from './fake-nodes.ts';
+import { FakeNodes } from './fake-nodes.ts';
 
 export const nodes = new FakeNodes();
 export const jobs = reflectorOf<TrainingJob>(resource);

@@ -7,9 +7,9 @@ import { resource } from '@hayate/crds/trainingjob.ts';
 import { kueueResources, trueCondition, type Workload } from '@hayate/operator/kube/kueue.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
-import { apply, client, kubectl } from '../kubernetes.ts';
+import { apply, client, kubectl, reflectorOf } from '../kubernetes.ts';
 import { files, gpuJob, spawnOperator, stop, until } from './control-plane.ts';
-import { reflectorOf, startProcessNode } from './fake-nodes.ts';
+import { startProcessNode } from './fake-nodes.ts';
 import { finish, jobs, nodes, podsOf, reasonOf, replaceOneWorker, running, statusOf, untilRunning } from './fixture.ts';
 import { apiVersion, createQueue, installKueue, removeKueue, spawnKueue } from './kueue.ts';
 

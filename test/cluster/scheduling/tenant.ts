@@ -7,9 +7,8 @@ import { resource } from '@hayate/crds/trainingjob.ts';
 import { kueueResources, type Workload } from '@hayate/operator/kube/kueue.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
-import { apply, client, kubectl, run } from '../kubernetes.ts';
+import { apply, client, kubectl, reflectorOf, run } from '../kubernetes.ts';
 import { files, gpuJob, until } from './control-plane.ts';
-import { reflectorOf } from './fake-nodes.ts';
 import { jobs, nodes } from './fixture.ts';
 import { apiVersion } from './kueue.ts';
 

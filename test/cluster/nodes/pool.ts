@@ -1,0 +1,42 @@
+import type { Pod } from '@hayate/operator/kube/core.ts';
+import { run } from '../kubernetes.ts';
+
+export type Cut = 'all' | 'api' | 'pods';
+
+/** Runs test/cluster/node/nodes. */
+const nodes = async (...args: string[]): Promise<void> => void (await run('nodes', args));
+
+/** Real nodes with the label `pool`, so that the faults of one test reach no other. */
+export class Pool implements AsyncDisposable {
+  readonly name: string;
+  readonly nodes: string[] = [];
+
+  constructor(name: string) {
+    this.name = name;
+  }
+
+  /** Resolves with the names of the new nodes once they are ready. A blank node must pull the worker's image. */
+  async add(count: number, disk: 'withImage' | 'blank' = 'withImage'): Promise<string[]> {
+    const names = Array.from({ length: count }, (_, index) => `${this.name}-n${this.nodes.length + index}`);
+    this.nodes.push(...names);
+    await Promise.all(names.map((name) => nodes(disk === 'blank' ? 'add-blank' : 'add', name, this.name)));
+    return names;
+  }
+
+  powerOff = (node: string) => nodes('off', node);
+  powerOn = (node: string) => nodes('on', node);
+  cut = (node: string, cut: Cut) => nodes('cut', node, cut);
+  heal = (node: string) => nodes('heal', node);
+  exec = (node: string, ...command: string[]) => nodes('exec', node, ...command);
+
+  /** Signals a pod's first container behind the back of its kubelet, like the OOM killer or a shutdown. */
+  signal({ spec, status }: Pod, signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
+    const { containerID = '' } = (status?.containerStatuses?.[0] ?? {}) as { containerID?: string };
+    const id = containerID.replace('containerd://', '');
+    return this.exec(spec.nodeName!, 'ctr', '--namespace=k8s.io', 'tasks', 'kill', `--signal=${signal}`, id);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.all(this.nodes.map((node) => nodes('remove', node)));
+  }
+}

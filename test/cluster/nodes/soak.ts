@@ -1,0 +1,115 @@
+/** Two sharded mixtures of experts, one of them elastic, share four nodes under the faults of a seed. */
+import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { type JobOptions, WatchedJob } from './job.ts';
+import { Pool } from './pool.ts';
+import type { Site } from './site.ts';
+import { type Fault, planFaults, soakNodes } from './soak-plan.ts';
+import { assertClose, type Outcome, runUndisturbed } from './trial.ts';
+
+const stepSeconds = 3;
+/** A shutdown gives the workers this long after SIGTERM, like a spot machine. */
+const noticeSeconds = 30;
+
+export interface SoakOutcome extends Outcome {
+  faults: number;
+  attempts: number;
+  /** The steps that the job had when the time was up, over those of a job that trains all the time. */
+  goodput: number;
+  loss: string | undefined;
+  weightsDigest: string | undefined;
+}
+
+/** The jobs cannot finish within `minutes`. Then they hurry through the steps that the faults have cost them. */
+function optionsOf(minutes: number): JobOptions {
+  const spec = { memory: { sharding: 'Full' } };
+  const steps = Math.ceil((60 * minutes) / stepSeconds);
+  return { replicas: soakNodes, module: 'experts.ts', steps, parameters: {}, spec };
+}
+
+export const runSoakReference = (site: Site, minutes: number): Promise<TrainingJobStatus> =>
+  runUndisturbed(site, 'soak-undisturbed', optionsOf(minutes));
+
+/** Resolves with the outcomes of the job of fixed size, and of the elastic one. */
+export async function soak(
+  site: Site,
+  seed: number,
+  minutes: number,
+  reference: TrainingJobStatus,
+): Promise<SoakOutcome[]> {
+  await using pool = new Pool(`soak-${seed}`);
+  await pool.add(soakNodes);
+  const totalMs = 60_000 * minutes;
+  const parameters = { batchMs: 1000 * stepSeconds, hurryAtMs: Date.now() + totalMs };
+  const options = { ...optionsOf(minutes), pool: pool.name, parameters };
+  await using fixed = await WatchedJob.submit(site, `${pool.name}-fixed`, options);
+  const elasticOptions = { ...options, minReplicas: 2, device: 'example.com/other-device' } as const;
+  await using elastic = await WatchedJob.submit(site, `${pool.name}-elastic`, elasticOptions);
+  const jobs = [fixed, elastic];
+
+  const faults = planFaults(seed, 60 * minutes);
+  // A boot takes time that the plan does not know, so the faults of one node wait for each other.
+  const injectOn = async (node: number, startMs = performance.now()) => {
+    for (const fault of faults.filter((each) => each.node === node)) {
+      await sleep(Math.max(0, startMs + 1000 * fault.startSeconds - performance.now()));
+      await inject(pool, jobs, fault);
+    }
+  };
+  const stepsAtEnd = sleep(totalMs).then(() => jobs.map(({ step }) => step));
+  await Promise.all(pool.nodes.map((_, node) => injectOn(node)));
+  const steps = await stepsAtEnd;
+
+  const outcomeOf = async (job: WatchedJob, index: number): Promise<SoakOutcome> => {
+    const failure = await assertResult(job, reference).then(
+      () => ({}),
+      (error: Error) => ({ error: error.stack ?? error.message }),
+    );
+    const { name, history, status } = job;
+    const { loss, weightsDigest } = status.progress ?? {};
+    const goodput = steps[index]! / options.steps;
+    return { name, history, faults: faults.length, attempts: status.attempt ?? 0, goodput, loss, weightsDigest, ...failure };
+  };
+  return await Promise.all(jobs.map(outcomeOf));
+}
+
+async function assertResult(job: WatchedJob, { progress: expected }: TrainingJobStatus): Promise<void> {
+  const { progress, elastic } = await job.untilSucceeded(900_000);
+  assert.equal(progress?.sharding, 'Full');
+  if (elastic === undefined) assert.equal(progress.weightsDigest, expected?.weightsDigest ?? 'a digest');
+  else assertClose(progress.loss, expected?.loss, 1e-4);
+  assert.deepEqual(job.said(/DatasetChanged|add a toleration/), []);
+}
+
+async function inject(pool: Pool, jobs: readonly WatchedJob[], { kind, node: index, seconds }: Fault): Promise<void> {
+  const node = pool.nodes[index]!;
+  const note = (text: string) => jobs.forEach((job) => job.note(text));
+  const signalWorkers = async (signal: 'SIGKILL' | 'SIGTERM') => {
+    const pods = jobs.flatMap((job) => job.pods).filter(({ spec }) => spec.nodeName === node);
+    // The fault may find a container that has not started, or has just ended.
+    for (const pod of pods) await pool.signal(pod, signal).catch(() => note(`${pod.metadata.name} does not run`));
+  };
+  const powerCycle = async (offSeconds: number) => {
+    await pool.powerOff(node);
+    await sleep(1000 * offSeconds);
+    await pool.powerOn(node);
+  };
+  note(`FAULT ${kind} of ${node} for ${seconds} s`);
+  switch (kind) {
+    case 'kill':
+      return await signalWorkers('SIGKILL');
+    case 'powerOff':
+    case 'reboot':
+      return await powerCycle(seconds);
+    case 'shutdown':
+      await signalWorkers('SIGTERM');
+      await sleep(1000 * noticeSeconds);
+      return await powerCycle(seconds - noticeSeconds);
+    case 'cutAll':
+    case 'cutApi':
+    case 'cutPods':
+      await pool.cut(node, ({ cutAll: 'all', cutApi: 'api', cutPods: 'pods' } as const)[kind]);
+      await sleep(1000 * seconds);
+      return await pool.heal(node);
+  }
+}
