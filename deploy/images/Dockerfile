@@ -9,9 +9,7 @@
 # To pin the base, add its digest: --build-arg NODE_IMAGE=node:24.21.0-bookworm-slim@sha256:…
 ARG NODE_IMAGE=docker.io/library/node:24.21.0-bookworm-slim
 
-# npm can install packages for any platform, so this stage runs on the build platform, without emulation.
-# Docker without BuildKit does not set BUILDPLATFORM, and takes `linux` for its own.
-FROM --platform=${BUILDPLATFORM:-linux} ${NODE_IMAGE} AS manifests
+FROM ${NODE_IMAGE} AS manifests
 WORKDIR /app
 COPY LICENSE NOTICE package.json package-lock.json .npmrc ./
 COPY crds/package.json crds/
@@ -35,7 +33,6 @@ USER 1000:1000
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/operator/main.ts"]
 
 FROM manifests AS worker-packages
-ARG TARGETARCH
 RUN sh /install-packages.sh worker
 
 # `npm run addon` builds deploy/images/prebuilt. The installer fails if it was built from other sources.

@@ -4,12 +4,10 @@
 set -eu
 part=$1
 if [ "$part" = worker ]; then
-  # The image decoders are optional dependencies, one per platform. The image may not be for the build platform.
-  cpu=$(echo "${TARGETARCH:-$(node -p process.arch)}" | sed s/amd64/x64/)
-  export npm_config_cpu="$cpu"
+  # The image decoders are optional dependencies, one per platform.
   npm ci --omit=dev --workspace=crds --workspace=worker
   rm -rf node_modules/@img/*musl* node_modules/@napi-rs/*musl*
-  test -d "node_modules/@img/sharp-libvips-linux-$cpu"
+  test -d "node_modules/@img/sharp-libvips-linux-$(node -p process.arch)"
 else
   npm ci --omit=dev --omit=optional --workspace=crds --workspace="$part"
 fi

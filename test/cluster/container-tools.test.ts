@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -33,7 +33,7 @@ describe("README's release with Debian's container tools @long @linux", function
   }
 
   /** Releases, and runs the worker's image as the registry has it. Returns the output of the release. */
-  async function assertReleases(tool: string, env: NodeJS.ProcessEnv, pullOptions: string[] = []): Promise<string> {
+  async function assertReleases(tool: string, env: NodeJS.ProcessEnv): Promise<string> {
     const call = (...args: string[]) => execFileSync(tool, args, { env, encoding: 'utf8', stdio: 'pipe' });
     call('load', '--input', inDirectory('base.tar'));
     using server = await startRegistry({ directory: mkdtempSync(inDirectory('registry-')) });
@@ -42,11 +42,13 @@ describe("README's release with Debian's container tools @long @linux", function
     const { stdout } = await runRelease(options, env);
     assert.match(stdout, /Released Hayate/);
 
+    // Root in a container may not raise its limits, as Podman does by default.
+    const [pullOptions, runOptions] = tool === 'podman' ? [['--tls-verify=false'], ['--ulimit=host']] : [[], []];
     const run = (target: string, ...args: string[]) => {
       const image = `${registry}/hayate-${target}:${version}`;
       call('rmi', image);
       call('pull', ...pullOptions, image);
-      return call('run', '--rm', '--network=none', '--entrypoint=node', image, ...args);
+      return call('run', '--rm', '--network=none', ...runOptions, '--entrypoint=node', image, ...args);
     };
     assert.match(run('operator', '/app/operator/main.ts', '--help'), /--worker-image/);
     const open = "(await import('/app/worker/engine/xla/pjrt/open.ts')).openPjrtClient('cpu', process.env)";
@@ -69,12 +71,12 @@ describe("README's release with Debian's container tools @long @linux", function
       // The daemon's mounts end with it.
       const daemon = spawn('unshare', ['--mount', `${files}/usr/sbin/dockerd`, '--log-level=error', ...args], {
         env,
-        stdio: 'inherit',
+        stdio: ['ignore', 'ignore', openSync(inDirectory('dockerd.log'), 'w')],
       });
       const exited = once(daemon, 'exit');
       stack.defer(async () => void (daemon.kill() && (await exited)));
       while (spawnSync('docker', ['version'], { env }).status !== 0) {
-        assert.equal(daemon.exitCode, null, 'dockerd has exited');
+        assert.equal(daemon.exitCode, null, readFileSync(inDirectory('dockerd.log'), 'utf8'));
         await sleep(500);
       }
     });
@@ -98,6 +100,6 @@ describe("README's release with Debian's container tools @long @linux", function
       `--conmon=${files}/usr/bin/conmon --runtime=${binaries}/runc --cgroup-manager=cgroupfs --events-backend=none`,
     ];
     const env = environmentWith('podman', `unshare --mount ${files}/usr/bin/podman ${options.join(' ')}`);
-    await assertReleases('podman', env, ['--tls-verify=false']);
+    await assertReleases('podman', env);
   });
 });

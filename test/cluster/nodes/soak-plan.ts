@@ -31,7 +31,7 @@ export function planFaults(seed: number, totalSeconds: number): Fault[] {
   const between = (min: number, max: number) => min + Math.floor(random() * (max - min + 1));
   const faults: Fault[] = [];
   const kinds: FaultKind[] = [];
-  for (let startSeconds = between(2, 30); ; ) {
+  for (let startSeconds = between(10, 40); ; ) {
     if (kinds.length === 0) kinds.push(...faultKinds);
     const kind = kinds.splice(between(0, kinds.length - 1), 1)[0]!;
     const seconds = between(...durationSeconds[kind]);

@@ -8,7 +8,7 @@ import type { Site } from './site.ts';
 import { type Fault, planFaults, soakNodes } from './soak-plan.ts';
 import { assertClose, type Outcome, runUndisturbed } from './trial.ts';
 
-const stepSeconds = 3;
+const stepSeconds = 4;
 /** A shutdown gives the workers this long after SIGTERM, like a spot machine. */
 const noticeSeconds = 30;
 

@@ -221,8 +221,7 @@ const scenarios: Record<string, Scenario> = {
     await tenant.fill(8, { failurePolicy: { maxRestarts: 0 } });
     return async () => {
       const node = tenant.worker(1).spec.nodeName!;
-      nodes.stopped.add(node);
-      await kubectl('delete', 'node', node);
+      await nodes.delete(node);
       await tenant.untilRunning('old', 1);
       assert.equal(tenant.status().failures?.at(-1)?.message, `node ${node} was deleted`);
       tenant.assertKeptPlace();

@@ -7,7 +7,7 @@ import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
 import { nodes } from './fixture.ts';
 import { apiVersion } from './kueue.ts';
-import { gpu, queueLabel, type Scenario, setStatus, type Tenant } from './tenant.ts';
+import { gpu, queueLabel, type Scenario, type Tenant } from './tenant.ts';
 
 const unqueued = { [queueLabel]: undefined };
 
@@ -64,7 +64,7 @@ const shrinksAndGrows =
     const untilBooked = (gpus: number) =>
       tenant.until(`${gpus} booked GPUs`, async () => mode === 'unqueued' || (await booked()) === gpus);
     return async () => {
-      await kubectl('delete', 'node', tenant.worker(1).spec.nodeName!);
+      await nodes.delete(tenant.worker(1).spec.nodeName!);
       await untilSize(tenant, '3/4');
       await untilBooked(24);
       await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
@@ -82,12 +82,11 @@ const returnsAfterReboot =
     const spec = { workers: inPool(tenant.name, { replicas: 1 }), failurePolicy: { maxRestarts: 0 } };
     await tenant.submit('old', 8, spec, unqueued);
     await tenant.untilRunning('old');
-    const setReady = (status: string) =>
-      setStatus(`node/fake-${tenant.name}-0`, { conditions: [{ type: 'Ready', status }] });
+    const node = `fake-${tenant.name}-0`;
     return async () => {
-      await setReady('Unknown');
+      await nodes.powerOff(node);
       await tenant.until('the report of the node', () => /unreachable/.test(tenant.message('Running')));
-      await setReady('True');
+      await nodes.powerOn(node);
       await client.patchStatus(podResource, tenant.name, 'old-w0-a1', { status: { phase: 'Failed', ...report } });
       await tenant.untilRunning('old', 1);
       assert.equal(tenant.status().failures?.[0]?.reason, 'NodeRestarted');
@@ -158,7 +157,7 @@ export const changingNodes: Record<string, Scenario> = {
     await untilSize(tenant, '4/4');
     const rank0 = tenant.worker(0).metadata.uid;
     return async () => {
-      await kubectl('delete', 'node', tenant.worker(1).spec.nodeName!);
+      await nodes.delete(tenant.worker(1).spec.nodeName!);
       await tenant.until('an unschedulable pod', () => /Unschedulable/.test(tenant.message('Running')));
       // Any other elastic job shrinks after a minute.
       await setTimeout(65_000);
