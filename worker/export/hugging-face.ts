@@ -2,18 +2,25 @@ import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../checkpoint/frozen.ts';
-import { chunkBytes } from '../checkpoint/state-buffer.ts';
+import { roundToHalves, widenBfloat16 } from '../engine/host-kernels.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { type DownloadProgress, maxBytesOf } from '../hub/repository.ts';
 import { openStateDict } from '../hugging-face/load-weights.ts';
 import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
-import { isOfExperts, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { isOfExperts, isOfRouter, isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { listNames } from '../model-files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../model-files/layers-format.ts';
-import { loadTensor, type ModelTensor, valuesOf } from '../model-files/source-tensor.ts';
-import { partOf, transposed, withLowRankUpdate, withLowRankUpdates, withRows } from '../model-files/weight-edits.ts';
+import { loadTensor, type ModelTensor } from '../model-files/source-tensor.ts';
+import {
+  buffered,
+  partOf,
+  transposed,
+  withLowRankUpdate,
+  withLowRankUpdates,
+  withRows,
+} from '../model-files/weight-edits.ts';
 import {
   copiedFiles,
   exportsAdapter,
@@ -27,7 +34,6 @@ import {
 } from '../program/pretrained.ts';
 import { StorageError } from '../storage/storage-error.ts';
 import { modelCard, modelCardName } from './model-card.ts';
-import { isRepresentable } from './rounding.ts';
 import {
   type Dtype,
   type ExportedTensor,
@@ -120,8 +126,10 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
-  const { weights, config, adapterConfig } = pretrained;
+function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions): ModelFile[] {
+  const { tensors } = model;
+  const { source, weights, config, adapterConfig } = pretrained;
+  const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
   const stateDict = weights
     .filter(({ role, isReference }) => role !== 'backbone' && !isReference)
     .flatMap((each) => toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!))
@@ -131,7 +139,7 @@ function adapterFiles({ tensors }: TrainedModel, pretrained: PretrainedInfo, opt
     // PEFT reads no shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
-    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization })),
+    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
     jsonFile('adapter_config.json', adapterConfig),
   ];
 }
@@ -154,12 +162,12 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
-    const ofExperts = adapters.get(mapping.name);
+    const ownAdapter = adapters.get(mapping.name);
     const rounding =
-      isTrained || isOfEarlierJob || ofExperts
+      isTrained || isOfEarlierJob || ownAdapter
         ? { isTrained: true }
         : await unchanged(inPyTorchOrder(stored) ?? stored);
-    for (const entry of toStateDict(mapping, ofExperts ? merged(stored, mapping, ofExperts, model) : stored)) {
+    for (const entry of toStateDict(mapping, ownAdapter ? merged(stored, mapping, ownAdapter, model) : stored)) {
       const adapter = adapters.get(entry.name);
       if (adapter === undefined) stateDict.push({ ...entry, ...rounding });
       else stateDict.push({ ...merged(entry, mapping, adapter, model), isTrained: true });
@@ -180,9 +188,10 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 /** Tests the first values, since a weight that was stored in float32 has hardly any that a 16-bit type represents. */
 async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
   if (dtype === 'float32') return true;
-  for await (const chunk of valuesOf(tensor, { first: 0, end: Math.min(2 ** 14, elementsOf(tensor.shape)) }))
-    if (!isRepresentable(chunk, dtype)) return false;
-  return true;
+  const values = await loadTensor(partOf(tensor, 0, [Math.min(2 ** 14, elementsOf(tensor.shape))]));
+  const halves = roundToHalves(values, dtype);
+  const rounded = dtype === 'bfloat16' ? widenBfloat16(halves, values.slice()) : new Float16Array(halves.buffer);
+  return values.every((value, at) => Object.is(value, rounded[at]));
 }
 
 /**
@@ -194,8 +203,9 @@ function merged(entry: ModelTensor, mapping: WeightMapping, adapter: WeightMappi
   const stored = ({ name }: WeightMapping) => model.tensors.get(name)!;
   if (a.tokenIds !== undefined) return withRows(entry, a.tokenIds, stored(a));
   const { lora_alpha: alpha, r: rank } = model.layers.pretrained!.adapterConfig!;
-  const scale = Number(alpha) / Number(rank);
+  const scale = a.scale ?? Number(alpha) / Number(rank);
   if (isOfExperts(mapping)) return withLowRankUpdates(entry, stored(b), stored(a), scale);
+  if (isOfRouter(mapping)) return withLowRankUpdate(entry, stored(b), stored(a), scale);
   if (mapping.layout !== 'transposed') return withLowRankUpdate(entry, stored(a), stored(b), scale);
   return withLowRankUpdate(entry, toStateDict(b, stored(b))[0]!, toStateDict(a, stored(a))[0]!, scale);
 }
@@ -228,47 +238,28 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
 
 const inPyTorchOrder = (tensor: ModelTensor) => ('data' in tensor ? undefined : tensor.inPyTorchOrder);
 
-/** Holds at most one weight in memory at a time, and streams experts. */
+/** The values of a weight in the order of its entries in the state dict. */
+function inStateDictOrder(mapping: WeightMapping, tensor: ModelTensor, entryCount: number): ModelTensor {
+  const { layout } = mapping;
+  const [experts = 1, ...matrix] = tensor.shape;
+  if (layout === 'interleaved') return transposed({ ...tensor, shape: [experts, elementsOf(matrix)] });
+  if (layout === 'transposed') return inPyTorchOrder(tensor) ?? transposed(tensor);
+  return entryCount > 1 ? buffered(tensor) : tensor;
+}
+
+/** Only a weight that must be transposed is held in memory, while it is written. */
 function toStateDict(mapping: WeightMapping, tensor: ModelTensor): ModelTensor[] {
   const entries = stateDictEntries(mapping, tensor.shape);
-  const isTransposed = mapping.layout === 'transposed';
-  const [experts = 1, ...matrix] = tensor.shape;
+  const ordered = inStateDictOrder(mapping, tensor, entries.length);
   let end = 0;
-  const converted = entries.map((entry, at): ModelTensor => {
-    if (mapping.layout === 'interleaved')
-      return { ...transposed({ ...tensor, shape: [experts, elementsOf(matrix)] }), ...entry };
-    if (!isTransposed && entries.length === 1) return { ...tensor, ...entry };
-    if (isOfExperts(mapping)) return { ...partOf(tensor, at * elementsOf(entry.shape), entry.shape), ...entry };
-    const firstOutput = end;
-    end += entry.shape[0] as number;
-    const stored = inPyTorchOrder(tensor);
-    if (stored) return { ...partOf(stored, firstOutput * elementsOf(entry.shape.slice(1)), entry.shape), ...entry };
-    async function* chunks() {
-      const values = await loadTensor(tensor);
-      const [outputs = 1, ...rest] = entry.shape;
-      const outputsPerChunk = Math.ceil(chunkBytes / 4 / elementsOf(rest));
-      for (let at = 0; at < outputs; at += outputsPerChunk)
-        yield transposeOutputs(values, firstOutput + at, [Math.min(outputsPerChunk, outputs - at), ...rest]);
-    }
-    return { ...entry, chunks };
+  const converted = entries.map((entry): ModelTensor => {
+    const first = end;
+    end += elementsOf(entry.shape);
+    return { ...partOf(ordered, first, entry.shape), ...entry };
   });
   // PyTorch expects this counter, but reads it only if the momentum is None.
   const counters = mapping.keys
     .filter((key) => key.endsWith('.running_var'))
     .map((key) => ({ name: key.replace(/\w+$/, 'num_batches_tracked'), shape: [], data: Float32Array.of(0) }));
   return [...converted, ...counters];
-}
-
-/** Converts a range of the outputs of `[…window, inputs, allOutputs]` to `shape`: `[outputs, inputs, …window]`. */
-function transposeOutputs(values: Float32Array, firstOutput: number, shape: readonly number[]): Float32Array {
-  const [outputs = 1, inputs = 1] = shape;
-  const window = elementsOf(shape.slice(2));
-  const rows = window * inputs;
-  const result = new Float32Array(outputs * rows);
-  for (let row = 0; row < rows; row++) {
-    const from = row * (values.length / rows) + firstOutput;
-    const to = (row % inputs) * window + Math.floor(row / inputs);
-    for (let output = 0; output < outputs; output++) result[to + output * rows] = values[from + output] as number;
-  }
-  return result;
 }
