@@ -1,6 +1,5 @@
 import { nf4Wasm } from './generated/nf4.ts';
 import { elementsOf } from './tensor.ts';
-import { transposeMatrix } from './transpose.ts';
 
 /*
  * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"), with the values of bitsandbytes without double quantization.
