@@ -15,7 +15,7 @@ async function batchOf(seed: number, firstSample: number, count: number) {
   const dataset = syntheticTokens(sizes, seed);
   const batch = { x: new Int32Array(count * sizes.sequenceLength), y: new Int32Array(count * sizes.sequenceLength) };
   for (let row = 0; row < count; row++) {
-    const { x, y } = (await dataset.getItem(firstSample + row)) as typeof batch;
+    const { x, y } = (await dataset.getItem(firstSample + row, () => 0)) as typeof batch;
     batch.x.set(x, row * sizes.sequenceLength);
     batch.y.set(y, row * sizes.sequenceLength);
   }
