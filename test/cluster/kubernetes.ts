@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
+import type { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import { chart } from '../chart/helm.ts';
@@ -23,7 +24,9 @@ export const client = new KubeClient({
 
 /** A reflector of all namespaces. */
 export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector<T> {
-  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError: console.error };
+  // The API server sends no bookmarks for events, so an idle watch of them times out.
+  const onError = (error: unknown) => (error as ApiError).reason !== 'Timeout' && console.error(error);
+  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError };
   return new Reflector<T>({ ...options, resource });
 }
 

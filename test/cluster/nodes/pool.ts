@@ -10,6 +10,8 @@ const nodes = async (...args: string[]): Promise<void> => void (await run('nodes
 export class Pool implements AsyncDisposable {
   readonly name: string;
   readonly nodes: string[] = [];
+  /** The nodes that have ever been powered off or cut off. */
+  readonly disturbed = new Set<string>();
 
   constructor(name: string) {
     this.name = name;
@@ -23,9 +25,9 @@ export class Pool implements AsyncDisposable {
     return names;
   }
 
-  powerOff = (node: string) => nodes('off', node);
+  powerOff = (node: string) => this.#disturb('off', node);
   powerOn = (node: string) => nodes('on', node);
-  cut = (node: string, cut: Cut) => nodes('cut', node, cut);
+  cut = (node: string, cut: Cut) => this.#disturb('cut', node, cut);
   heal = (node: string) => nodes('heal', node);
   exec = (node: string, ...command: string[]) => nodes('exec', node, ...command);
 
@@ -38,5 +40,10 @@ export class Pool implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.nodes.map((node) => nodes('remove', node)));
+  }
+
+  #disturb(command: string, node: string, ...args: string[]): Promise<void> {
+    this.disturbed.add(node);
+    return nodes(command, node, ...args);
   }
 }

@@ -80,9 +80,14 @@ const losesPodNetwork = (rank: number, nodes: number, sizes: { replicas: number;
     const job = await trial.train(nodes, { ...sizes, spec: { failurePolicy: { maxRestarts: 4 } } });
     const node = job.nodeOf(rank);
     const spare = trial.pool.nodes.find((name) => job.pods.every(({ spec }) => spec.nodeName !== name));
-    // Otherwise the scheduler may choose the spare by chance.
-    if (spare) await kubectl('taint', 'node', spare, 'example.com/spare:PreferNoSchedule');
-    await trial.recoverFrom(() => trial.pool.cut(node, 'pods'));
+    const first = job.worker(rank)!.metadata.name;
+    // The first replacement must return to the broken node, and not get the spare by chance.
+    if (spare) await kubectl('cordon', spare);
+    await trial.recoverFrom(async () => {
+      await trial.pool.cut(node, 'pods');
+      await job.until('the return', () => job.pods.some((pod) => pod.spec.nodeName === node && pod.metadata.name !== first));
+      if (spare) await kubectl('uncordon', spare);
+    });
     assert.deepEqual(job.status.avoidedNodes?.names, [node]);
     await trial.finish();
     assert.deepEqual(sizesOf(job), spare ? [] : [sizes.replicas - 1]);

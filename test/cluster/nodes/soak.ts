@@ -78,7 +78,7 @@ async function assertResult(job: WatchedJob, { progress: expected }: TrainingJob
   assert.equal(progress?.sharding, 'Full');
   if (elastic === undefined) assert.equal(progress.weightsDigest, expected?.weightsDigest ?? 'a digest');
   else assertClose(progress.loss, expected?.loss, 1e-4);
-  assert.deepEqual(job.said(/DatasetChanged|add a toleration/), []);
+  assert.deepEqual(job.said(/data has changed|add a toleration/), []);
 }
 
 async function inject(pool: Pool, jobs: readonly WatchedJob[], { kind, node: index, seconds }: Fault): Promise<void> {

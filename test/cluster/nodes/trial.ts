@@ -75,7 +75,9 @@ export class Trial {
     const expected = await this.#undisturbed(isResized ? 2 : status.workers!.desired);
     if (isResized) assertClose(status.progress?.loss, expected.progress?.loss, 1e-4);
     else assert.equal(status.progress?.weightsDigest, expected.progress?.weightsDigest ?? 'a digest');
-    assert.deepEqual(this.job!.said(/DatasetChanged|StepsLost|add a toleration|should have terminated/), []);
+    const healthy = this.pool.nodes.filter((node) => !this.pool.disturbed.has(node));
+    const untrue = ['data has changed', 'StepsLost', 'add a toleration', ...healthy.map((node) => `${node} should have`)];
+    assert.deepEqual(this.job!.said(new RegExp(untrue.join('|'))), []);
     return status;
   }
 }
