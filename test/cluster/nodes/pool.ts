@@ -21,7 +21,10 @@ export class Pool implements AsyncDisposable {
   async add(count: number, disk: 'withImage' | 'blank' = 'withImage'): Promise<string[]> {
     const names = Array.from({ length: count }, (_, index) => `${this.name}-n${this.nodes.length + index}`);
     this.nodes.push(...names);
-    await Promise.all(names.map((name) => nodes(disk === 'blank' ? 'add-blank' : 'add', name, this.name)));
+    const booting = names.map((name) => nodes(disk === 'blank' ? 'add-blank' : 'add', name, this.name));
+    // No node may still be booting when the pool is removed.
+    await Promise.allSettled(booting);
+    await Promise.all(booting);
     return names;
   }
 
