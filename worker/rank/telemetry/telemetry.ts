@@ -5,6 +5,7 @@ import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   describeTransfer,
+  transferTimer,
   type FinalReport,
   isOfStartup,
   type Network,
@@ -87,6 +88,7 @@ export class Telemetry {
   readonly #compilation: CompilationTracker;
   readonly #phases: PhaseTracker;
   #download: Transfer | undefined;
+  readonly #withTimeLeft = transferTimer(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
   #saving: WorkerReport['saving'];
   #firstStep = 0;
@@ -203,7 +205,8 @@ export class Telemetry {
     if (compilation) this.#phases.compilationStarted();
     if (tokenizedRows !== undefined) log.info(`tokenizing the data: ${tokenizedRows} rows`);
     if (estimatedPlans !== undefined) log.info(`planning the step: ${estimatedPlans} plans estimated`);
-    if (loading) log.info(`read ${loading.tensors} of ${loading.total} initial weights; ${loading.remainingSeconds} s left`);
+    if (loading)
+      log.info(`read ${loading.tensors} of ${loading.total} initial weights; ${loading.remainingSeconds} s left`);
     if (!this.#ready) this.#preparation = preparation;
   }
 
@@ -219,7 +222,7 @@ export class Telemetry {
       of && describeTransfer(of) === describeTransfer(progress) ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
     if (tenths(progress) > tenths(this.#download))
       this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
-    this.#download = progress;
+    this.#download = this.#withTimeLeft(progress);
   }
 
   #bytesByCollective(): SentBytes {
