@@ -42,13 +42,14 @@ describe("README's release with Debian's container tools @long @linux", function
     const { stdout } = await runRelease(options, env);
     assert.match(stdout, /Released Hayate/);
 
+    const pullOptions = tool === 'podman' ? ['--tls-verify=false'] : [];
     // Root in a container may not raise its limits, as Podman does by default.
-    const [pullOptions, runOptions] = tool === 'podman' ? [['--tls-verify=false'], ['--ulimit=host']] : [[], []];
+    const runOptions = ['--rm', '--network=none', '--ulimit=nofile=1024:1024', '--ulimit=nproc=8192:8192'];
     const run = (target: string, ...args: string[]) => {
       const image = `${registry}/hayate-${target}:${version}`;
       call('rmi', image);
       call('pull', ...pullOptions, image);
-      return call('run', '--rm', '--network=none', ...runOptions, '--entrypoint=node', image, ...args);
+      return call('run', ...runOptions, '--entrypoint=node', image, ...args);
     };
     assert.match(run('operator', '/app/operator/main.ts', '--help'), /--worker-image/);
     const open = "(await import('/app/worker/engine/xla/pjrt/open.ts')).openPjrtClient('cpu', process.env)";

@@ -82,11 +82,7 @@ const returnsAfterReboot =
     const spec = { workers: inPool(tenant.name, { replicas: 1 }), failurePolicy: { maxRestarts: 0 } };
     await tenant.submit('old', 8, spec, unqueued);
     await tenant.untilRunning('old');
-    const node = `fake-${tenant.name}-0`;
     return async () => {
-      await nodes.powerOff(node);
-      await tenant.until('the report of the node', () => /unreachable/.test(tenant.message('Running')));
-      await nodes.powerOn(node);
       await client.patchStatus(podResource, tenant.name, 'old-w0-a1', { status: { phase: 'Failed', ...report } });
       await tenant.untilRunning('old', 1);
       assert.equal(tenant.status().failures?.[0]?.reason, 'NodeRestarted');
@@ -102,6 +98,18 @@ export const changingNodes: Record<string, Scenario> = {
   'excuses a node that returns without its container': returnsAfterReboot({ containerStatuses: [vanished] }),
   'excuses a node that returns without its labels': returnsAfterReboot({ reason: 'NodeAffinity' }),
   'excuses a node that returns without its devices': returnsAfterReboot({ reason: 'UnexpectedAdmissionError' }),
+
+  async 'leaves a node that is powered off, although its pod cannot terminate'(tenant) {
+    await tenant.create({ nodes: 3, quota: 16 });
+    await tenant.fill(8, { failurePolicy: { maxRestarts: 0 } });
+    const node = tenant.worker(1).spec.nodeName!;
+    return async () => {
+      await nodes.powerOff(node);
+      await tenant.untilRunning('old', 1);
+      assert.partialDeepStrictEqual(tenant.status().failures, [{ node, reason: 'NodeUnreachable' }]);
+      tenant.assertKeptPlace();
+    };
+  },
 
   async 'starts on a partial admission'(tenant) {
     await tenant.create({ nodes: 4, quota: 24 });
@@ -159,8 +167,8 @@ export const changingNodes: Record<string, Scenario> = {
     return async () => {
       await nodes.delete(tenant.worker(1).spec.nodeName!);
       await tenant.until('an unschedulable pod', () => /Unschedulable/.test(tenant.message('Running')));
-      // Any other elastic job shrinks after a minute.
-      await setTimeout(65_000);
+      // Any other elastic job shrinks after 10 s.
+      await setTimeout(20_000);
       await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
       await untilSize(tenant, '4/4');
       assert.deepEqual([tenant.worker(0).metadata.uid, tenant.status().elastic], [rank0, undefined]);

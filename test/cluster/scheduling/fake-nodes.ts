@@ -55,18 +55,15 @@ export class FakeNodes {
   async powerOff(name: string): Promise<void> {
     this.stopped.add(name);
     const taints = ['NoSchedule', 'NoExecute'].map((effect) => ({ key: 'node.kubernetes.io/unreachable', effect }));
-    await this.#setReadiness(name, 'Unknown', taints);
+    const unknown = { type: 'Ready', status: 'Unknown', lastTransitionTime: new Date().toISOString() };
+    const patch = (fields: object) => ['patch', 'node', name, '--type=merge', `--patch=${JSON.stringify(fields)}`];
+    await kubectl(...patch({ status: { conditions: [unknown] } }), '--subresource=status');
+    await kubectl(...patch({ spec: { taints } }));
     for (const { metadata, status } of this.pods.store.list().filter(({ spec }) => spec.nodeName === name)) {
       // Only the kubelet reports on containers, so they stay ready.
       const conditions = status?.conditions?.map((each) => (each.type === 'Ready' ? { ...each, status: 'False' } : each));
       await client.patchStatus(podResource, metadata.namespace!, metadata.name, { status: { conditions } });
     }
-  }
-
-  /** What the kubelet then reports of its old pods is up to the test. */
-  async powerOn(name: string): Promise<void> {
-    await this.#setReadiness(name, 'True', []);
-    this.stopped.delete(name);
   }
 
   /** No kubelet confirms the end of the node's pods. They stay until the garbage collector finds them. */
@@ -78,13 +75,6 @@ export class FakeNodes {
   terminate(pod: Pod, exitCode: number): Promise<void> {
     const terminated = { exitCode, finishedAt: new Date().toISOString() };
     return this.#report(pod, exitCode === 0 ? 'Succeeded' : 'Failed', { terminated });
-  }
-
-  async #setReadiness(name: string, status: string, taints: object[]): Promise<void> {
-    const conditions = [{ type: 'Ready', status, lastTransitionTime: new Date().toISOString() }];
-    const patch = (fields: object) => ['patch', 'node', name, '--type=merge', `--patch=${JSON.stringify(fields)}`];
-    await kubectl(...patch({ status: { conditions } }), '--subresource=status');
-    await kubectl(...patch({ spec: { taints } }));
   }
 
   async #sync(pod: Pod, node: string): Promise<void> {
