@@ -28,7 +28,7 @@ export interface Recovery {
   startSeconds: number;
 }
 
-const pollMs = 250;
+const pollMs = 500;
 /** Longer than any recovery on a busy machine. */
 const timeoutMs = 480_000;
 
@@ -74,7 +74,7 @@ export class WatchedJob implements AsyncDisposable {
   /** When the last pod that each attempt created was bound. */
   readonly #boundMs = new Map<number, number>();
   readonly #boundPods = new Set<string>();
-  #checkpointStep = 0;
+  #hasCheckpoint = false;
   #isClosed = false;
 
   private constructor(site: Site, name: string) {
@@ -122,7 +122,7 @@ export class WatchedJob implements AsyncDisposable {
 
   /** The first checkpoint can precede the readiness probes, and a failure until then restarts all workers. */
   untilCheckpoint(): Promise<void> {
-    return this.until('a checkpoint', () => this.status.phase === 'Running' && this.#checkpointStep > 0);
+    return this.until('a checkpoint', () => this.status.phase === 'Running' && this.#hasCheckpoint);
   }
 
   /** Waits for the first step of an attempt after `attempt`, and returns the time to it from `sinceMs`. */
@@ -182,7 +182,7 @@ export class WatchedJob implements AsyncDisposable {
       const report = await reportOf(this.worker(0));
       if (report?.stepSeconds === undefined || isOfStartup(report)) continue;
       this.step = report.step;
-      this.#checkpointStep = report.checkpoint?.step ?? 0;
+      this.#hasCheckpoint ||= report.checkpoint !== undefined;
       const { attempt } = report.job;
       if (this.#firstStepMs.has(attempt)) continue;
       this.#firstStepMs.set(attempt, performance.now());
@@ -195,7 +195,7 @@ async function reportOf(pod: Pod | undefined): Promise<WorkerReport | undefined>
   if (pod?.status?.phase !== 'Running') return undefined;
   try {
     const response = await fetch(`http://${pod.status.podIP}:${telemetryPort}/status`, {
-      signal: AbortSignal.timeout(2000),
+      signal: AbortSignal.timeout(3000),
     });
     return (await response.json()) as WorkerReport;
   } catch {

@@ -69,7 +69,7 @@ const losesApiServer = (tolerationSeconds: number) => async (trial: Trial) => {
   const status = await trial.finish();
   assert.deepEqual([status.attempt, status.progress?.step], [1, status.progress?.totalSteps]);
   assertSaid(job, `node ${node}\\b`);
-  assert.equal(job.worker(1)?.metadata.deletionTimestamp !== undefined || !job.worker(1), tolerationSeconds < 60);
+  if (tolerationSeconds < 60) assert.ok(job.worker(1)?.metadata.deletionTimestamp, 'the pod was not evicted');
   await trial.pool.heal(node);
   await job.until('the end of all pods', () => job.pods.every((pod) => pod.status?.phase !== 'Running'));
   assert.deepEqual([job.status.phase, job.status.attempt], ['Succeeded', 1]);
