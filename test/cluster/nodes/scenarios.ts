@@ -277,8 +277,8 @@ export const scenarios = {
   kill: {
     title: 'rank 0 is killed, and gets the snapshot of its peer',
     async run(trial) {
-      const job = await trial.submit({ replicas: 2, spec: { checkpoint: { everySteps: 1000 } } });
       await trial.pool.add(2);
+      const job = await trial.submit({ replicas: 2, spec: { checkpoint: { everySteps: 1000 } } });
       await job.until('step 40', () => job.step >= 40);
       await trial.recoverFrom(() => trial.pool.signal(job.worker(0)!, 'SIGKILL'));
       const { progress } = await trial.finish();
