@@ -5,7 +5,7 @@ import { isOfStartup, labels, telemetryPort, type WorkerReport } from '@hayate/c
 import { hostnameLabel, type Pod } from '@hayate/operator/kube/core.ts';
 import { attemptOf, indexOf } from '@hayate/operator/trainingjob/restart.ts';
 import { client, kubectl } from '../kubernetes.ts';
-import { configMapName, secretName, type Site } from './site.ts';
+import { configMapName, type Site } from './site.ts';
 
 export interface JobOptions {
   /** Each worker takes a node's device. Without a pool, all run on the first node. */
@@ -32,7 +32,7 @@ const pollMs = 500;
 /** Longer than any recovery on a busy machine. */
 const timeoutMs = 480_000;
 
-function manifestOf(name: string, options: JobOptions, bucketUrl: string) {
+function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }: Site) {
   const { pool, device = 'example.com/device', replicas, minReplicas, module, steps, parameters } = options;
   const worker = {
     name: 'worker',
@@ -85,7 +85,7 @@ export class WatchedJob implements AsyncDisposable {
   static async submit(site: Site, name: string, options: JobOptions): Promise<WatchedJob> {
     const job = new WatchedJob(site, name);
     job.#watch();
-    await client.create(resource, manifestOf(name, options, site.bucketUrl));
+    await client.create(resource, manifestOf(name, options, site));
     void job.#pollSteps();
     return job;
   }

@@ -3,12 +3,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { client, install } from '../kubernetes.ts';
 import { Pool } from './pool.ts';
-import { openSite, secretName } from './site.ts';
+import { openSite } from './site.ts';
 
 console.log('installing Hayate, and booting four nodes');
 const pool = new Pool('spot');
 await Promise.all([install('--create-namespace'), pool.add(4)]);
-await using site = await openSite();
+await using site = await openSite('s3');
 console.log(`
 The nodes ${pool.nodes.join(', ')} are ready. They end with this shell. For example:
 
@@ -16,7 +16,7 @@ The nodes ${pool.nodes.join(', ')} are ready. They end with this shell. For exam
   kubectl get trainingjobs --watch
   nodes off ${pool.nodes[0]}
 
-\`nodes\` lists the other faults. The Secret ${secretName} gives access to ${site.bucketUrl}.
+\`nodes\` lists the other faults. The Secret ${site.secretName} gives access to ${site.bucketUrl}.
 `);
 // Ctrl-C is meant for the commands in the shell.
 process.on('SIGINT', () => {});

@@ -10,14 +10,13 @@ import { apply, reflectorOf } from '../kubernetes.ts';
 const firstNodeAddress = '10.99.0.1';
 const programFiles = ['../../e2e/programs/small.ts', 'experts.ts'];
 
-/** The names of the Secret with the AWS_* variables, and of the ConfigMap with the programs. */
-export const secretName = 's3';
+/** Holds the programs. */
 export const configMapName = 'node-programs';
 
 export type Site = Awaited<ReturnType<typeof openSite>>;
 
-/** Hayate must be installed. */
-export async function openSite() {
+/** Hayate must be installed. The Secret gets the AWS_* variables; sites with different ones can share a cluster. */
+export async function openSite(secretName = `s3-${process.pid}`) {
   await using stack = new AsyncDisposableStack();
   const s3 = stack.adopt(await startS3Server(firstNodeAddress), (server) => server.close());
   const programs = programFiles.map((file) => [
@@ -39,5 +38,5 @@ export async function openSite() {
     await view.waitForSync();
   }
   const opened = stack.move();
-  return { ...views, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };
+  return { ...views, secretName, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };
 }
