@@ -78,7 +78,8 @@ async function measureSoak(site: Site, seeds: number[], minutes: number, report:
   const reference = await runSoakReference(site, minutes);
   console.error(`undisturbed: loss ${reference.progress?.loss}, weights ${reference.progress?.weightsDigest}`);
   // The seeds share the cores, so their first starts, which compile, do not coincide.
-  const soakLater = (seed: number, index: number) => sleep(60_000 * index).then(() => soak(site, seed, minutes, reference));
+  const soakLater = (seed: number, index: number) =>
+    sleep(60_000 * index).then(() => soak(site, seed, minutes, reference));
   const outcomes = await Promise.all(seeds.map(soakLater));
   for (const outcome of outcomes.flat()) {
     const { faults, attempts, goodput, loss, weightsDigest } = outcome;

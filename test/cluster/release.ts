@@ -53,13 +53,7 @@ export async function releaseLocally(binaries: string, images: readonly string[]
   await runRelease(['--registry', registry, '--output', dist, '--images', ...images], env);
 
   const [examples, custom] = [path.join(root, 'deploy/examples'), `${registry}/custom-program:1`];
-  await buildah.build(
-    custom,
-    path.join(examples, 'Dockerfile'),
-    examples,
-    '--from',
-    workerImage,
-  );
+  await buildah.build(custom, path.join(examples, 'Dockerfile'), examples, '--from', workerImage);
   await buildah.push(custom);
   cleanup.move();
   return { directory, port: server.port, env, [Symbol.dispose]: remove };

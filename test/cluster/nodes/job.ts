@@ -67,6 +67,8 @@ export class WatchedJob implements AsyncDisposable {
   readonly messages = new Set<string>();
   /** The last step that rank 0 has reported. */
   step = 0;
+  /** Whether a node has begun to pull the image. */
+  isPulling = false;
   readonly #site: Site;
   readonly #createdMs = performance.now();
   /** When each attempt was first seen to have finished a step. */
@@ -166,7 +168,9 @@ export class WatchedJob implements AsyncDisposable {
       for (const { reason, message } of status.conditions ?? []) say(`${reason}: ${message}`);
     });
     this.#site.events.onChange(({ object: { involvedObject, reason, message } }) => {
-      if (involvedObject.name === this.name && involvedObject.kind === resource.kind) say(`event ${reason}: ${message}`);
+      this.isPulling ||= reason === 'Pulling' && involvedObject.name.startsWith(`${this.name}-w`);
+      if (involvedObject.name === this.name && involvedObject.kind === resource.kind)
+        say(`event ${reason}: ${message}`);
     });
     this.#site.pods.onChange(({ object: pod }) => {
       const { metadata, spec } = pod;

@@ -47,9 +47,7 @@ const diesWhilePulling = (options: { minReplicas?: number; hasSpare: boolean }) 
   const [[node = ''], [, spare]] = await Promise.all([pool.add(1, 'blank'), pool.add(hasSpare ? 2 : 1)]);
   if (spare) await kubectl('cordon', spare);
   const job = await trial.submit({ replicas: 2, ...sizes });
-  await job.until('the pull', () =>
-    job.pods.some(({ spec, status }) => spec.nodeName === node && status?.containerStatuses?.[0]?.state?.waiting),
-  );
+  await job.until('the pull', () => job.isPulling);
   await trial.recoverFrom(async () => {
     await pool.powerOff(node);
     if (spare) await kubectl('uncordon', spare);
@@ -85,7 +83,9 @@ const losesPodNetwork = (rank: number, nodes: number, sizes: { replicas: number;
     if (spare) await kubectl('cordon', spare);
     await trial.recoverFrom(async () => {
       await trial.pool.cut(node, 'pods');
-      await job.until('the return', () => job.pods.some((pod) => pod.spec.nodeName === node && pod.metadata.name !== first));
+      await job.until('the return', () =>
+        job.pods.some((pod) => pod.spec.nodeName === node && pod.metadata.name !== first),
+      );
       if (spare) await kubectl('uncordon', spare);
     });
     assert.deepEqual(job.status.avoidedNodes?.names, [node]);
@@ -100,7 +100,9 @@ async function createLocalClaim({ pool }: Trial, node: string): Promise<void> {
   const metadata = { name: pool.name };
   const access = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
   const storage = { storage: '1Gi' };
-  const onNode = { nodeSelectorTerms: [{ matchExpressions: [{ key: hostnameLabel, operator: 'In', values: [node] }] }] };
+  const onNode = {
+    nodeSelectorTerms: [{ matchExpressions: [{ key: hostnameLabel, operator: 'In', values: [node] }] }],
+  };
   const volume = { ...access, capacity: storage, local: { path: '/var/volume' }, nodeAffinity: { required: onNode } };
   const claim = { ...access, volumeName: pool.name, resources: { requests: storage } };
   await apply(

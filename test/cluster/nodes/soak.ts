@@ -68,7 +68,16 @@ export async function soak(
     const { name, history, status } = job;
     const { loss, weightsDigest } = status.progress ?? {};
     const goodput = steps[index]! / options.steps;
-    return { name, history, faults: faults.length, attempts: status.attempt ?? 0, goodput, loss, weightsDigest, ...failure };
+    return {
+      name,
+      history,
+      faults: faults.length,
+      attempts: status.attempt ?? 0,
+      goodput,
+      loss,
+      weightsDigest,
+      ...failure,
+    };
   };
   return await Promise.all(jobs.map(outcomeOf));
 }

@@ -46,7 +46,12 @@ export class Trial {
 
   async submit(options: Partial<JobOptions> & { replicas: number }): Promise<WatchedJob> {
     const { name } = this.pool;
-    this.job = await WatchedJob.submit(this.#site, name, { ...program, pool: name, parameters: { batchMs }, ...options });
+    this.job = await WatchedJob.submit(this.#site, name, {
+      ...program,
+      pool: name,
+      parameters: { batchMs },
+      ...options,
+    });
     return this.job;
   }
 
@@ -76,7 +81,12 @@ export class Trial {
     if (isResized) assertClose(status.progress?.loss, expected.progress?.loss, 1e-4);
     else assert.equal(status.progress?.weightsDigest, expected.progress?.weightsDigest ?? 'a digest');
     const healthy = this.pool.nodes.filter((node) => !this.pool.disturbed.has(node));
-    const untrue = ['data has changed', 'StepsLost', 'add a toleration', ...healthy.map((node) => `${node} should have`)];
+    const untrue = [
+      'data has changed',
+      'StepsLost',
+      'add a toleration',
+      ...healthy.map((node) => `${node} should have`),
+    ];
     assert.deepEqual(this.job!.said(new RegExp(untrue.join('|'))), []);
     return status;
   }

@@ -61,7 +61,9 @@ export class FakeNodes {
     await kubectl(...patch({ spec: { taints } }));
     for (const { metadata, status } of this.pods.store.list().filter(({ spec }) => spec.nodeName === name)) {
       // Only the kubelet reports on containers, so they stay ready.
-      const conditions = status?.conditions?.map((each) => (each.type === 'Ready' ? { ...each, status: 'False' } : each));
+      const conditions = status?.conditions?.map((each) =>
+        each.type === 'Ready' ? { ...each, status: 'False' } : each,
+      );
       await client.patchStatus(podResource, metadata.namespace!, metadata.name, { status: { conditions } });
     }
   }

@@ -5,7 +5,6 @@ import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   describeTransfer,
-  transferTimer,
   type FinalReport,
   isOfStartup,
   type Network,
@@ -14,6 +13,7 @@ import {
   type StartupPhase,
   type Straggler,
   type Transfer,
+  transferTimer,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import {
