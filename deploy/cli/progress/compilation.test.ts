@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { transferTimer } from '@hayate/crds/worker-config.ts';
+import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type JobState, observeJob, observeReport } from './job-state.ts';
 import { eventLines, plainProgress, progressLine } from './view.ts';
 

@@ -58,7 +58,7 @@ function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }
   return { apiVersion, kind: resource.kind, metadata: { name, namespace: 'default' }, spec };
 }
 
-/** A job in the default namespace, and all that it has said and done. It asks rank 0 for its steps, not the operator. */
+/** A job in the default namespace, and all that it has said and done. Its steps come from rank 0 itself. */
 export class WatchedJob implements AsyncDisposable {
   readonly name: string;
   /** The statuses, events and faults, each with its time, for the report of a failed test. */

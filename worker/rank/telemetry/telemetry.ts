@@ -5,6 +5,7 @@ import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   describeStraggler,
   describeTransfer,
+  transferTimer,
   type FinalReport,
   isOfStartup,
   type Network,
@@ -13,7 +14,6 @@ import {
   type StartupPhase,
   type Straggler,
   type Transfer,
-  transferTimer,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import {
