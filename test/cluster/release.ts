@@ -19,7 +19,7 @@ export const baseImage = /^ARG NODE_IMAGE=(.*)$/m.exec(dockerfile)?.[1] ?? '';
 export interface TestRelease extends Disposable {
   directory: string;
   port: number;
-  /** For the tests: the registry, the files and the worker's image as HAYATE_TEST_*, and what `npm run release` needs. */
+  /** For the tests: the HAYATE_TEST_* variables, and what `npm run release` needs. */
   env: Record<string, string>;
 }
 
