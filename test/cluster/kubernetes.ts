@@ -5,6 +5,9 @@ import { promisify } from 'node:util';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
+import type { ApiError } from '@hayate/operator/kube/errors.ts';
+import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import { chart } from '../chart/helm.ts';
 import { waitForJob } from '../e2e/local-cluster.ts';
 
@@ -18,6 +21,14 @@ export const client = new KubeClient({
   clock: systemClock,
   random: Math.random,
 });
+
+/** A reflector of all namespaces. */
+export function reflectorOf<T extends KubeObject>(resource: Resource): Reflector<T> {
+  // The API server sends no bookmarks for events, so an idle watch of them times out.
+  const onError = (error: unknown) => (error as ApiError).reason !== 'Timeout' && console.error(error);
+  const options = { client, namespace: undefined, clock: systemClock, random: Math.random, onError };
+  return new Reflector<T>({ ...options, resource });
+}
 
 /** Runs a program with `input` on stdin and resolves with its stdout. On failure, the error includes stderr. */
 export async function run(program: string, args: readonly string[], input = ''): Promise<string> {
