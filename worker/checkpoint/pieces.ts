@@ -96,8 +96,8 @@ export function planRoutes(own: Shard): Route[] {
 }
 
 /**
- * Places this rank's part of a piece, and sends the rest on. Resolves once all values are in the targets of their ranks.
- * A replicated tensor is not sent, because the ranks get those from rank 0.
+ * Places this rank's part of a piece, and sends the rest on. Resolves once all values are in the targets of their
+ * ranks. A replicated tensor is not sent, because the ranks get those from rank 0.
  * @param peers required if `target` is a shard
  * @param place may run {@link placePiece} on another thread
  */

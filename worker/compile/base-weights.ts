@@ -55,7 +55,7 @@ export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes
         rounds.push([]);
         bytes = stagedBytes(weight);
       }
-      rounds.at(-1)!.push(weight);
+      rounds[rounds.length - 1]!.push(weight);
     }
     return rounds;
   });

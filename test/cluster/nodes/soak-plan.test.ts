@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { faultKinds, planFaults, soakNodes } from './soak-plan.ts';
 
 describe('the faults of the soak test', () => {

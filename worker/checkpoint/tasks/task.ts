@@ -86,7 +86,8 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
       return hash.digest('hex');
     }
     case 'addLowRank':
-      return void addLowRank(data, task.update);
+      addLowRank(data, task.update);
+      return undefined;
     case 'roundToNf4':
       return void dequantizeNf4(quantizeNf4(data), data);
     case 'roundToHalves':

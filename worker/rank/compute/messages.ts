@@ -19,7 +19,10 @@ import type { Initialized, InitializeRequest } from './initialize.ts';
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
-/** Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start, and stop. */
+/**
+ * Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start,
+ * and stop.
+ */
 export type ToCompute =
   | {
       kind: 'build';
