@@ -80,9 +80,11 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   // Neither a crash nor a lost node leaves a checkpoint to save.
   const hasCrashed = failure !== undefined && !isStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
-  // Without access to Nodes, a worker that does not train may be on a lost one. It has nothing to save either.
-  const isReady = pod.status?.containerStatuses?.some(({ ready }) => ready) === true;
-  return nodes === undefined && !isReady && own > usualGraceSeconds ? usualGraceSeconds : undefined;
+  // A worker that has not started has nothing to save either, and a container that is just starting loses its SIGTERM.
+  // Without access to Nodes, any worker that does not train may be on a lost one.
+  const containers = pod.status?.containerStatuses ?? [];
+  const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));
+  return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;
 }
 
 function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft: Observed['timeLeft']): number {
