@@ -30,8 +30,8 @@ describe("README's job on 32 H100 @integration", function () {
 
   it('keeps its frozen weights off the network with LoRA', async () => {
     const { sharding, seconds, podGiB } = await plan({ lora: { rank: 16, targetModules: 'all-linear' } });
-    // Gathering them once would take 3.9 s.
-    assert.equal(sharding, 'Hybrid');
+    // Each GPU holds them all. Gathering them between the nodes once would take 3.9 s.
+    assert.equal(sharding, 'Optimizer');
     assert.ok(seconds < 1.5, `${seconds} s`);
     // The runtime has 48 GiB, and the frozen weights would add 15 GiB in bfloat16.
     assert.ok(podGiB < 53, `${podGiB} GiB of host memory`);

@@ -13,7 +13,7 @@ function withPeer(peerVote: () => readonly number[]) {
     },
     awaitCounts: () => Float32Array.from(peerVote(), (vote, at) => vote + votes.at(-1)[at]!),
   };
-  const options = { training: { request: { batchSize: 4 }, gathers: {}, buckets }, context: { reducer } };
+  const options = { training: { gathers: {}, buckets }, evaluation: { batchSize: 4 }, context: { reducer } };
   return { evaluator: new Evaluator(options as unknown as EvaluatorOptions), votes };
 }
 
