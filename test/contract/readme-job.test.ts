@@ -33,7 +33,7 @@ describe("README's job on 32 H100 @integration", function () {
     // Each GPU holds them all. Gathering them between the nodes once would take 3.9 s.
     assert.equal(sharding, 'Optimizer');
     assert.ok(seconds < 1.5, `${seconds} s`);
-    // The runtime has 48 GiB, and the frozen weights would add 15 GiB in bfloat16.
-    assert.ok(podGiB < 53, `${podGiB} GiB of host memory`);
+    // The runtime has 48 GiB, and each of eight ranks stages the embedding twice. A copy of the model has 15 GiB.
+    assert.ok(podGiB < 48 + 8 * 2 * 1.2, `${podGiB} GiB of host memory`);
   });
 });
