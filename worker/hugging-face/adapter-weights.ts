@@ -103,6 +103,19 @@ export class AdapterWeights {
     return this.#withUpdate(weight, keys, isInputsFirst) ?? weight;
   }
 
+  /**
+   * Throws ProgramError if the adapter has added rows to a table that stays frozen. PEFT saves a resized embedding, but
+   * the export of a continued adapter has only what it trains.
+   */
+  requireTrainedRows({ role, isMerged }: WeightMapping, key: string, baseRows: number): void {
+    const saved = this.#parts.get(`${key} replacement`);
+    if (saved === undefined || role !== 'backbone' || isMerged) return;
+    const trainedRows = new Set(this.#source.tokenIds.filter((id) => id >= baseRows));
+    if (saved.shape[0]! - baseRows <= trainedRows.size) return;
+    const problem = `the adapter has added rows to ${key}, which LoRA would neither train nor export`;
+    throw modelError(this.#source.name, problem, 'remove lora to merge it and train all weights');
+  }
+
   /** Throws ProgramError if the file lacks a module that the adapter's config selects. */
   requireModules({ adapted, saved }: NonNullable<PretrainedInfo['adapterModules']>): void {
     const keyOf = (module: string) => this.#savedKey(`${module}.weight`);

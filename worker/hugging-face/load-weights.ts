@@ -189,6 +189,7 @@ export async function matchStateDict(
     const grows = growsEmbeddings && stored !== undefined && rows === vocabSize && stored.shape[0]! < rows!;
     const base = grows ? withMeanRows(stored, rows!) : stored;
     if (adapter === undefined || isOfExperts(mapping)) return base;
+    if (grows) adapter.requireTrainedRows(mapping, key, stored.shape[0]!);
     const fused = mapping.keys.flatMap((each) => find(each) ?? []);
     const values = adapter.apply(
       mapping,

@@ -338,6 +338,16 @@ describe('an adapter as the model @integration', function () {
     it(`is not merged if it lacks a module of ${JSON.stringify(settings)}`, () =>
       assert.rejects(train(withSettings(settings)), lacking));
 
+  it('is merged, but not continued, if it has added rows to frozen embeddings', async () => {
+    const saving = { lora: { modulesToSave: ['embed_tokens', 'lm_head'] } };
+    const { after, write } = await train(withTokenizer('llama3'), saving, { addedTokens: ['<yes>'] });
+    const folder = await write();
+    const json = { ...readJson(folder, 'adapter_config.json'), modules_to_save: null };
+    writeFileSync(join(folder, 'adapter_config.json'), JSON.stringify(json));
+    assertClose((await train(folder)).before, after, 'the merged adapter');
+    await assert.rejects(train(folder, { lora: {} }), /added rows to model\.embed_tokens\.weight.*remove lora/);
+  });
+
   it('is loaded from the Hub', async () => {
     const hub = new HubServer(adapter);
     const { env } = process;
