@@ -124,6 +124,3 @@ export async function runScenarios(
   };
   await Promise.all(Array.from({ length: concurrency }, work));
 }
-
-export const describeFailure = ({ name, error, history }: Outcome): string =>
-  [`${name} failed: ${error}`, ...history].join('\n');
