@@ -21,7 +21,6 @@ const programApi = 'worker/api.ts';
 /** Copied verbatim: examples, and the addon's sources, whose hash is in its file name. */
 const copiedVerbatim = [
   'LICENSE',
-  'CHANGELOG.md',
   'crds/trainingjob.schema.json',
   'deploy/examples/custom-program.ts',
   'deploy/examples/custom-program.yaml',
