@@ -26,7 +26,8 @@ export async function run(args: string[]): Promise<void> {
   await install('--create-namespace');
   await onNode('mkdir --parents --mode=777 /var/recovery');
   const metadata = { name: 'recovery' };
-  const [access, storage] = [{ accessModes: ['ReadWriteOnce'], storageClassName: '' }, '1Gi'];
+  const access = { accessModes: ['ReadWriteOnce'], storageClassName: '' };
+  const storage = '1Gi';
   await apply(
     { apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { 'program.ts': readFileSync(program.module, 'utf8') } },
     {
