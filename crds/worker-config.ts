@@ -403,7 +403,7 @@ export const finalReport = z.object({
     limits: z
       .object({
         stepLowerBoundSeconds: z.number(),
-        /** Mean delay per recorded step in seconds, by cause (see worker/timeline/delay-breakdown.ts). */
+        /** Mean delay per recorded step in seconds, by cause (see worker/communication/timeline/delay-breakdown.ts). */
         causes: z.record(z.string(), z.number()).optional(),
       })
       .optional(),

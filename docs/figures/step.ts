@@ -1,8 +1,8 @@
 /** Plots the latest recorded step of a run: `node docs/figures/step.ts RUN > docs/figures/step.svg`. */
-import { defaultStorage } from '@hayate/worker/storage/open-storage.ts';
+import { defaultStorage } from '@hayate/worker/io/storage/open-storage.ts';
 import { findCheckpoints } from '@hayate/cli/export/find.ts';
-import { readModel } from '@hayate/worker/model-files/read-model.ts';
-import { stepFigure } from '@hayate/worker/export/page/step-figure.ts';
+import { readModel } from '@hayate/worker/models/files/read-model.ts';
+import { stepFigure } from '@hayate/worker/models/export/page/step-figure.ts';
 
 const [checkpoint] = findCheckpoints(process.argv[2] ?? '.hayate', undefined);
 if (checkpoint === undefined) throw new Error('no checkpoint found');

@@ -1,5 +1,6 @@
-import { type Engine, EngineError, type EngineSettings } from '../../worker/engine/engine.ts';
+import { type Engine, type EngineSettings } from '../../worker/engine/engine.ts';
 import { openEngine } from '../../worker/engine/open.ts';
+import { EngineError } from '../../worker/errors/engine-error.ts';
 
 /** Command-line options for device and precision, for node:util's parseArgs. */
 export const engineOptions = {

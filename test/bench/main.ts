@@ -1,5 +1,5 @@
-import { EngineError } from '../../worker/engine/engine.ts';
-import { ConfigurationError } from '../../worker/program/program-error.ts';
+import { EngineError } from '../../worker/errors/engine-error.ts';
+import { ConfigurationError } from '../../worker/errors/program-error.ts';
 
 /** `npm run bench -- NAME [options] [--json]` */
 const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => Promise<void> }>>> = {

@@ -1,12 +1,12 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { type Endpoint } from '@hayate/worker/communication/channels.ts';
 import type { ChannelsOptions } from '../../worker/communication/channels.ts';
+import type { RecordedStep } from '../../worker/communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../worker/communication/types.ts';
 import type { PlannerOptions } from '../../worker/compile/plan-builder.ts';
 import type { BuildSummary } from '../../worker/compile/summary.ts';
 import type { EngineName, EngineSettings } from '../../worker/engine/engine.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
-import type { RecordedStep } from '../../worker/timeline/recorded-step.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 
 /** Settings of a compute thread that a worker's configuration cannot express. */

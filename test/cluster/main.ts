@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util';
 import { installXla } from '@hayate/worker/engine/install/install.ts';
 import { withLock } from '@hayate/worker/engine/install/lock.ts';
 import { skipCommand } from '@hayate/worker/engine/testing/skip.ts';
-import { installSeaweedFs } from '../../worker/storage/testing/s3-server.ts';
+import { installSeaweedFs } from '../../worker/io/storage/testing/s3-server.ts';
 import { findPrometheus } from '../chart/dashboards/prometheus.ts';
 import { nodeBinaries } from './binaries.ts';
 import { cacheDirectory } from './cache.ts';

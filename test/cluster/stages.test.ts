@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { openRepository } from '../../worker/hub/repository.ts';
+import { openRepository } from '../../worker/models/hugging-face/repository.ts';
 
 describe('SFT and then DPO of SmolLM2 on a real cluster @long @linux', () => {
   it('passes the test that the cluster tier runs with a tiny model', async function () {

@@ -1,7 +1,8 @@
 import type { CompiledTraining } from '../../worker/compile/build.ts';
-import { type Engine, EngineError } from '../../worker/engine/engine.ts';
+import { type Engine } from '../../worker/engine/engine.ts';
+import { EngineError } from '../../worker/errors/engine-error.ts';
+import { GraphError } from '../../worker/errors/graph-error.ts';
 import { NonFiniteError } from '../../worker/errors/non-finite.ts';
-import { GraphError } from '../../worker/graph/graph-error.ts';
 import { trainReference } from './reference.ts';
 import type { LayerSpec, TestCase } from './test-case.ts';
 import { allSteps, buildTestCase, type Outcome, snapshotSteps, type Tensors, type Trained, train } from './train.ts';

@@ -4,11 +4,11 @@ import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writ
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { commit, HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
+import { commit, HubServer } from '../../worker/models/hugging-face/testing/hub-server.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 
-const tinyModel = path.join(root, 'worker/hugging-face/testing/fixtures/llama3');
+const tinyModel = path.join(root, 'worker/models/hugging-face/testing/fixtures/llama3');
 
 describe('the SmolLM2 example', function () {
   this.timeout(900_000);

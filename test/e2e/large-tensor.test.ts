@@ -9,12 +9,12 @@ import { allocateState } from '../../worker/checkpoint/state-buffer.ts';
 import { writeCheckpoint } from '../../worker/checkpoint/write.ts';
 import { initializeState } from '../../worker/compile/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { writeModel } from '../../worker/export/write-model.ts';
-import { readModel } from '../../worker/model-files/read-model.ts';
-import { readWeights } from '../../worker/model-files/read-weights.ts';
-import { readTensor } from '../../worker/model-files/source-tensor.ts';
+import { defaultStorage as storage } from '../../worker/io/storage/open-storage.ts';
+import { writeModel } from '../../worker/models/export/write-model.ts';
+import { readModel } from '../../worker/models/files/read-model.ts';
+import { readWeights } from '../../worker/models/files/read-weights.ts';
+import { readTensor } from '../../worker/models/files/source-tensor.ts';
 import { download } from '../../worker/step/state-transfer.ts';
-import { defaultStorage as storage } from '../../worker/storage/open-storage.ts';
 
 describe('a tensor above 4 GiB @long', function () {
   this.timeout(900_000);

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { tarOf } from '../../worker/data/testing/shards.ts';
-import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture, readSafetensors } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, programNamed } from './outcomes.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';

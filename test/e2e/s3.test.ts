@@ -9,8 +9,8 @@ import { openExecutableCache } from '../../worker/compile/executable-cache.ts';
 import { readRange } from '../../worker/data/shards/files.ts';
 import { S3File } from '../../worker/data/shards/s3-file.ts';
 import { DataUnavailableError } from '../../worker/errors/data-unavailable.ts';
-import { S3Storage } from '../../worker/storage/s3.ts';
-import { type S3Server, startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { S3Storage } from '../../worker/io/storage/s3.ts';
+import { type S3Server, startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
 import { mnistJob } from './local-cluster.ts';
 import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 

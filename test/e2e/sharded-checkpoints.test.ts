@@ -3,10 +3,10 @@ import { existsSync, globSync, mkdtempSync, readFileSync, symlinkSync, truncateS
 import path from 'node:path';
 import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
-import { readSafetensors, relativeError } from '../../worker/hugging-face/testing/fine-tune.ts';
-import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
-import { S3Storage } from '../../worker/storage/s3.ts';
-import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { S3Storage } from '../../worker/io/storage/s3.ts';
+import { startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
+import { readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../../worker/models/hugging-face/testing/hub-server.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
 import { range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';

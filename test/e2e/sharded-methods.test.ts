@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, globSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { fixture, readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture, readSafetensors } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete } from './outcomes.ts';
 import { range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';

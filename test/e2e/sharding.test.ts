@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readSafetensors } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { readSafetensors } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
 import { type WorkerGroupOptions, WorkerRig } from './worker-group.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { fixture } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { complete, outputs } from './outcomes.ts';
 import { type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 

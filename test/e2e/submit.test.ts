@@ -6,7 +6,7 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
-import { fixture, smolLm3 } from '../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture, smolLm3 } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { digests, freshCluster, jobOf } from './local-cluster.ts';
 
 const hayate = fileURLToPath(import.meta.resolve('@hayate/cli/hayate.js'));

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from '@hayate/local/cluster.ts';
-import type { OutageProxy } from '../../worker/storage/testing/outage-proxy.ts';
+import type { OutageProxy } from '../../worker/io/storage/testing/outage-proxy.ts';
 import { jobOf, rankOf, workerPids } from '../e2e/local-cluster.ts';
 import { dropPackets } from './namespaces.ts';
 

@@ -3,7 +3,7 @@ import { readdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from '@hayate/local/cluster.ts';
 import { generator } from '../../worker/engine/random.ts';
-import { installSeaweedFs, startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { installSeaweedFs, startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
 import { createJob, digests, freshCluster, isFinished, jobs, waitForJob, workerPids } from '../e2e/local-cluster.ts';
 import { inject, planFaults, type Target } from './chaos-faults.ts';
 import { faultyJob, waitForReport } from './jobs.ts';

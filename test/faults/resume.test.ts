@@ -3,12 +3,12 @@ import { appendFileSync, cpSync, globSync, readFileSync, rmSync, writeFileSync }
 import path from 'node:path';
 import * as fc from 'fast-check';
 import { findCheckpoints } from '../../deploy/cli/export/find.ts';
-import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
 import { loadModel } from '../../worker/inspect/model.ts';
+import { HubServer } from '../../worker/models/hugging-face/testing/hub-server.ts';
 import { patience, type WorkerGroupOptions, WorkerRig } from '../e2e/worker-group.ts';
 import type { World } from './changing-program.ts';
 
-const llama = path.resolve(import.meta.dirname, '../../worker/hugging-face/testing/fixtures/llama3');
+const llama = path.resolve(import.meta.dirname, '../../worker/models/hugging-face/testing/fixtures/llama3');
 const job = { program: { module: './program.ts' }, worldSize: 1, globalBatchSize: 8, steps: 20, everySteps: 5 };
 const resumeFrom = { jobUid: 'uid-2', checkpoint: { resumeFrom: 'job' } };
 

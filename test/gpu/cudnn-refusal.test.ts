@@ -2,12 +2,13 @@ import assert from 'node:assert/strict';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { planTraining } from '../../worker/compile/build.ts';
 import { targetOf } from '../../worker/compile/plan-target.ts';
-import { computationOf, EngineError } from '../../worker/engine/engine.ts';
+import { computationOf } from '../../worker/engine/engine.ts';
 import { testSettings } from '../../worker/engine/testing/native-setup.ts';
 import { XlaEngine } from '../../worker/engine/xla/engine.ts';
 import { Executables } from '../../worker/engine/xla/executables.ts';
 import { openTestClient } from '../../worker/engine/xla/lowering/testing/run-cases.ts';
 import type { PjrtClient } from '../../worker/engine/xla/pjrt/client.ts';
+import { EngineError } from '../../worker/errors/engine-error.ts';
 import { loadBuiltin } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 

@@ -14,7 +14,7 @@ import { describeAccount } from '../../worker/engine/device-memory.ts';
 import type { EngineSettings } from '../../worker/engine/engine.ts';
 import { type GpuModel, gpuModels } from '../../worker/engine/gpu-models.ts';
 import { formatBytes } from '../../worker/format.ts';
-import { allowMissingWeights } from '../../worker/hugging-face/from-pretrained.ts';
+import { allowMissingWeights } from '../../worker/models/hugging-face/from-pretrained.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters, withValidationSchedule } from '../../worker/program/parameters.ts';
 

@@ -6,10 +6,10 @@ import { promisify } from 'node:util';
 import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { DataServer } from '../../worker/data/testing/data-server.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
-import { fixture } from '../../worker/hugging-face/testing/fine-tune.ts';
-import { HubServer } from '../../worker/hugging-face/testing/hub-server.ts';
-import { S3Storage } from '../../worker/storage/s3.ts';
-import { startS3Server } from '../../worker/storage/testing/s3-server.ts';
+import { S3Storage } from '../../worker/io/storage/s3.ts';
+import { startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
+import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../../worker/models/hugging-face/testing/hub-server.ts';
 import { createJob, freshCluster, isFinished, mnistJob, waitForJob } from '../e2e/local-cluster.ts';
 import { CompanyNetwork } from './company-network.ts';
 
@@ -148,7 +148,7 @@ describe('planted secrets @e2e', function () {
         assert.ok(objects.some((key) => key.endsWith('adapter_model.safetensors')));
         const storage = new S3Storage({ timeoutMs: () => 60_000 }, s3.config);
         // The SDK sends a large body with another agent, unless it was given one.
-        const upload = `const { defaultStorage } = await import('${import.meta.resolve('../../worker/storage/open-storage.ts')}');
+        const upload = `const { defaultStorage } = await import('${import.meta.resolve('../../worker/io/storage/open-storage.ts')}');
           await defaultStorage.write('${s3.url}/large', [new Uint8Array(20 << 20)]);`;
         await node(['--input-type=module', '-e', upload], { ...proxies, ...access, AWS_CA_BUNDLE: network.caFile });
         assert.equal((await storage.stat(`${s3.url}/large`))?.bytes, 20 << 20);

@@ -15,7 +15,7 @@ import {
 import { readRows, textExtensions } from '../data/text/rows.ts';
 import { packedSamples, paddedSamples } from '../data/text/samples.ts';
 import type { Tf } from '../engine/tf.ts';
-import type { BuildOptions } from '../hugging-face/build-model.ts';
+import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
 import { buildOptions, checkValidation, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';

@@ -1,11 +1,11 @@
 import { z } from 'zod';
-import { probability } from '../hugging-face/architectures/architecture.ts';
-import { loraConfig } from '../hugging-face/architectures/lora-targets.ts';
-import type { BuildOptions } from '../hugging-face/build-model.ts';
-import { modelError } from '../hugging-face/config.ts';
-import { fromPretrained, type PretrainedOptions } from '../hugging-face/from-pretrained.ts';
+import { ProgramError } from '../errors/program-error.ts';
+import { probability } from '../models/hugging-face/architectures/architecture.ts';
+import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
+import type { BuildOptions } from '../models/hugging-face/build-model.ts';
+import { modelError } from '../models/hugging-face/config.ts';
+import { fromPretrained, type PretrainedOptions } from '../models/hugging-face/from-pretrained.ts';
 import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
-import { ProgramError } from '../program/program-error.ts';
 
 export const fineTuningParameters = z.object({
   model: z.string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder'),

@@ -2,8 +2,8 @@ import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
-import { pretrainedLabels } from '../hugging-face/build-model.ts';
-import { modelError } from '../hugging-face/config.ts';
+import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
+import { modelError } from '../models/hugging-face/config.ts';
 import { defineTraining } from '../program/define.ts';
 import {
   buildOptions,

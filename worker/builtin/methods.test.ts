@@ -6,14 +6,14 @@ import { allTensors } from '../checkpoint/state-buffer.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { trainedModel, writeModel } from '../export/write-model.ts';
-import { fromPretrained } from '../hugging-face/from-pretrained.ts';
-import { fixture, readSafetensors, start } from '../hugging-face/testing/fine-tune.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import { trainedModel, writeModel } from '../models/export/write-model.ts';
+import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
+import { fixture, readSafetensors, start } from '../models/hugging-face/testing/fine-tune.ts';
 import type { IndexedDataset, TrainingProgram } from '../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
 
 interface Case {
   rows: object[];

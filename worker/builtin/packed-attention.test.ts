@@ -8,7 +8,7 @@ import { planTraining } from '../compile/build.ts';
 import { estimatedTarget } from '../compile/plan-target.ts';
 import { computationOf } from '../engine/engine.ts';
 import { lowerComputation } from '../engine/xla/lowering/lower.ts';
-import { fixture } from '../hugging-face/testing/fine-tune.ts';
+import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 

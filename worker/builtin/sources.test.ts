@@ -6,7 +6,7 @@ import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { fixture as dataFixture } from '../data/testing/shards.ts';
 import type { PackedDataset } from '../data/text/sequence.ts';
-import { fixture } from '../hugging-face/testing/fine-tune.ts';
+import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
 import { fineTuningParameters, splitOf, splitterOf } from './fine-tuning.ts';

@@ -3,9 +3,9 @@ import { z } from 'zod';
 import { dataScope, maxSources } from '../data/scope.ts';
 import { standardColumns, type textFormats } from '../data/text/documents.ts';
 import { textExtensions } from '../data/text/rows.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../format.ts';
 import type { IndexedDataset } from '../program/define.ts';
-import { ProgramError } from '../program/program-error.ts';
 
 const hubName = /^\w[\w.-]*\/\w[\w.-]*$/;
 const hubFolder = z.string().regex(/^\w[\w.-]*$/, 'must be a name, such as train; maxRows limits the rows');

@@ -1,9 +1,9 @@
 import { z } from 'zod';
 import { normalizedLabel } from '../data/text/documents.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
-import { pretrainedLabels } from '../hugging-face/build-model.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
+import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { defineTraining } from '../program/define.ts';
-import { ProgramError, textOf } from '../program/program-error.ts';
 import {
   buildOptions,
   checkValidation,

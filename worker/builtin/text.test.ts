@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
-import { fixture } from '../hugging-face/testing/fine-tune.ts';
+import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
 import { textData, textParameters } from './text.ts';
 
 describe('the shape of text data that is unavailable', () => {

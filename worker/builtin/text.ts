@@ -8,7 +8,7 @@ import { planPairs } from '../data/text/packing.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
-import { causalModelTypes } from '../hugging-face/config.ts';
+import { causalModelTypes } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { fineTuningParameters, openModel, type Split, splitterOf } from './fine-tuning.ts';
 import { locationOf, mixture, numberRows, type Source, sourceParameters } from './sources.ts';

@@ -1,7 +1,7 @@
 import path from 'node:path';
-import { joinLocation } from '../storage/location.ts';
-import type { Content, Storage } from '../storage/storage.ts';
-import { storageError } from '../storage/storage-error.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Content, Storage } from '../io/storage/storage.ts';
+import { storageError } from '../io/storage/storage-error.ts';
 import { modifiedMs, openFile, type ReadableFile, readBytes, withFile } from './file.ts';
 import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
 import { type AttemptLocation, attemptDirectory, bestName, listAttempts, throwIfFenced } from './job-directory.ts';

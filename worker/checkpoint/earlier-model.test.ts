@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { defaultStorage } from '../storage/open-storage.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
 import { finishedModel } from './earlier-model.ts';
 
 describe('the model of an earlier job', () => {

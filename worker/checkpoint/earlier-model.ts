@@ -1,5 +1,5 @@
-import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
 import { modifiedMs } from './file.ts';
 import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoints } from './job-directory.ts';
 import { type JobFile, listJobs, missingJobMessage } from './jobs.ts';

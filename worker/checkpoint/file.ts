@@ -1,8 +1,8 @@
 import path from 'node:path';
 import type { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
-import type { FileAccess, Storage } from '../storage/storage.ts';
-import { isAbsent, storageError } from '../storage/storage-error.ts';
+import type { FileAccess, Storage } from '../io/storage/storage.ts';
+import { isAbsent, storageError } from '../io/storage/storage-error.ts';
 
 /** A file that is absent or corrupt, and why. An unavailable file is a StorageError instead. */
 export interface UnusableFile {

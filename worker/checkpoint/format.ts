@@ -3,7 +3,7 @@ import { z } from 'zod';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
-import { earlyStopping } from '../validation/early-stopping.ts';
+import { earlyStopping } from '../program/validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
 import { identitySchema, type JobIdentity } from './identity.ts';
 import { replicated } from './shards.ts';

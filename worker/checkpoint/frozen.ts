@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
-import { joinLocation } from '../storage/location.ts';
-import type { FileAccess, Storage } from '../storage/storage.ts';
-import { storageError } from '../storage/storage-error.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { FileAccess, Storage } from '../io/storage/storage.ts';
+import { storageError } from '../io/storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';

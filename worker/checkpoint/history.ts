@@ -1,7 +1,7 @@
 import { reportedWarnings } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
+import { timeline } from '../communication/timeline/recorded-step.ts';
 import { stepMemory } from '../memory/profile.ts';
-import { timeline } from '../timeline/recorded-step.ts';
 
 /** A range of consecutive steps, plotted as one point. Its values are means over the range. */
 const span = z.object({

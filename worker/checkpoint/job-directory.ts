@@ -1,6 +1,6 @@
-import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
-import { StorageError, storageError } from '../storage/storage-error.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { StorageError, storageError } from '../io/storage/storage-error.ts';
 import { listDirectory } from './file.ts';
 import { startError } from './preflight.ts';
 import { removeOrphans } from './shard-files.ts';

@@ -1,9 +1,9 @@
 import { basename } from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { isS3, joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
-import { codeOf } from '../storage/storage-error.ts';
+import { isS3, joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { codeOf } from '../io/storage/storage-error.ts';
 import { listDirectory, modifiedMs, readJson } from './file.ts';
 import { jobDirectory, jobFileName, listCheckpoints } from './job-directory.ts';
 

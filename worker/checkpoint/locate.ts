@@ -1,6 +1,6 @@
 import path from 'node:path';
-import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
 import { findBestModel } from './best.ts';
 import { listCheckpoints } from './job-directory.ts';
 import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';

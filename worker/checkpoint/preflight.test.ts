@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { defaultStorage } from '../storage/open-storage.ts';
-import type { Storage } from '../storage/storage.ts';
-import { StorageError } from '../storage/storage-error.ts';
-import { errno, faultyDisk } from '../storage/testing/faulty-disk.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
+import { errno, faultyDisk } from '../io/storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
 import { checkFreeSpace } from './preflight.ts';
 

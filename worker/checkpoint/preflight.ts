@@ -1,6 +1,6 @@
 import { formatBytes } from '../format.ts';
-import type { Storage } from '../storage/storage.ts';
-import { codeOf, StorageError, storageError } from '../storage/storage-error.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { codeOf, StorageError, storageError } from '../io/storage/storage-error.ts';
 import type { TrainingState } from './state.ts';
 import { allTensors, totalBytes } from './state-buffer.ts';
 

@@ -1,6 +1,6 @@
 import type { TensorSpec } from '../graph/saved-model.ts';
-import type { FileAccess, Storage } from '../storage/storage.ts';
-import { StorageError } from '../storage/storage-error.ts';
+import type { FileAccess, Storage } from '../io/storage/storage.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
 import { digestShards, digestTensors } from './digest.ts';
 import { modifiedMs, type ReadableFile, type UnusableFile, withFile } from './file.ts';
 import type { Decoded, Layout } from './format.ts';

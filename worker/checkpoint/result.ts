@@ -1,8 +1,8 @@
 import { Redactor } from '@hayate/crds/redact.ts';
 import { type FinalReport, finalReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { joinLocation } from '../storage/location.ts';
-import type { Storage } from '../storage/storage.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Storage } from '../io/storage/storage.ts';
 import { readJson } from './file.ts';
 import { resultName } from './job-directory.ts';
 

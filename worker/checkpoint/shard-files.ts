@@ -1,7 +1,7 @@
 import type { StateTensor } from '../graph/saved-model.ts';
-import { joinLocation } from '../storage/location.ts';
-import type { FileAccess, Storage } from '../storage/storage.ts';
-import { storageError } from '../storage/storage-error.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { FileAccess, Storage } from '../io/storage/storage.ts';
+import { storageError } from '../io/storage/storage-error.ts';
 import { digestTensors } from './digest.ts';
 import { withFile } from './file.ts';
 import { encodeCheckpoint, type ShardFile, shardDigest, shardedDigest, shardFilePattern } from './format.ts';

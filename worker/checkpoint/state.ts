@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import type { StateTensor } from '../graph/saved-model.ts';
-import type { EarlyStoppingState } from '../validation/early-stopping.ts';
+import type { EarlyStoppingState } from '../program/validation/early-stopping.ts';
 
 /** Where a run is in its data and its learning rate schedule. All ranks have the same values. */
 export const counters = z.object({

@@ -1,8 +1,8 @@
 import { subtle } from 'node:crypto';
 import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
-import { joinLocation } from '../storage/location.ts';
-import type { FileAccess } from '../storage/storage.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { FileAccess } from '../io/storage/storage.ts';
 import { digestTensors } from './digest.ts';
 import { openFile, type ReadableFile, readBytes } from './file.ts';
 import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';

@@ -1,6 +1,6 @@
-import { joinLocation } from '../storage/location.ts';
-import type { Content, Storage } from '../storage/storage.ts';
-import { storageError } from '../storage/storage-error.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import type { Content, Storage } from '../io/storage/storage.ts';
+import { storageError } from '../io/storage/storage-error.ts';
 import {
   type AttemptLocation,
   attemptDirectory,

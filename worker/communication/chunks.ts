@@ -1,4 +1,4 @@
-import { corruptFrameError, peerLostError } from './all-reduce-error.ts';
+import { corruptFrameError, peerLostError } from '../errors/all-reduce-error.ts';
 import { headerBytes, type ThreadSlots } from './arena.ts';
 import type { Content } from './collective/step.ts';
 import type { Kernel } from './reduce/kernel.ts';

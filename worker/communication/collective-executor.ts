@@ -1,5 +1,5 @@
+import { nonFiniteError } from '../errors/all-reduce-error.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
-import { nonFiniteError } from './all-reduce-error.ts';
 import type { ThreadSlots } from './arena.ts';
 import { ChunkTransport } from './chunks.ts';
 import type { Step } from './collective/step.ts';

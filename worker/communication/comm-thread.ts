@@ -7,8 +7,8 @@
  * order of submission is the same on all ranks, so FIFO order and sharded steps need no such messages.
  */
 import { workerData } from 'node:worker_threads';
+import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
-import { AllReduceError, corruptFrameError } from './all-reduce-error.ts';
 import { receivers } from './collective/chunks.ts';
 import { allRanks } from './collective/groups.ts';
 import { programOf } from './collective/program.ts';

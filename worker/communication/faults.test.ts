@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads';
 import type { ToThread } from '../../test/bench/allreduce/allreduce-thread.ts';
 import { type RankProcess, startRanks } from '../../test/bench/ranks.ts';
 import { credentials } from '../../test/security/credentials.ts';
-import type { AllReduceError } from './all-reduce-error.ts';
+import type { AllReduceError } from '../errors/all-reduce-error.ts';
 import { startChannels } from './channels.ts';
 import { planAllReduce } from './schedule/plan.ts';
 import { chooseTransport } from './transport/choose.ts';

@@ -1,5 +1,5 @@
+import { AllReduceError } from '../errors/all-reduce-error.ts';
 import type { AllReduce, SharedAllReduce } from './all-reduce.ts';
-import { AllReduceError } from './all-reduce-error.ts';
 import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';

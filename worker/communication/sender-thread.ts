@@ -1,7 +1,7 @@
 /** Writes a channel's messages, so that its comm thread can read concurrently. See transport/queued-stream.ts. */
 import { workerData } from 'node:worker_threads';
+import { AllReduceError } from '../errors/all-reduce-error.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
-import { AllReduceError } from './all-reduce-error.ts';
 import { waitFor } from './chunks.ts';
 import { SharedState, toRecord } from './shared-state.ts';
 import { openStream } from './transport/connection.ts';

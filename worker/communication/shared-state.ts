@@ -1,4 +1,4 @@
-import { AllReduceError, type AllReduceErrorCode } from './all-reduce-error.ts';
+import { AllReduceError, type AllReduceErrorCode } from '../errors/all-reduce-error.ts';
 
 /** A serializable {@link AllReduceError}, for other threads and ranks. */
 export interface FailureRecord {

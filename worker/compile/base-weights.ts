@@ -3,8 +3,8 @@ import { floatsIn, type StateLayout, specOf } from '../checkpoint/state-buffer.t
 import { shardElements } from '../communication/schedule/sharding.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts';
-import { isWorthReferring } from '../hugging-face/base-model.ts';
-import { initialWeightsSource } from '../model-files/initial-weights.ts';
+import { initialWeightsSource } from '../models/files/initial-weights.ts';
+import { isWorthReferring } from '../models/hugging-face/base-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 
 /*

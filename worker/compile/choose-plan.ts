@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { version } from '@hayate/crds/version.ts';
 import type { Computation } from '../engine/computation.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
-import { ConfigurationError } from '../program/program-error.ts';
+import { ConfigurationError } from '../errors/program-error.ts';
 import { explainRefusal } from './alternatives.ts';
 import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';

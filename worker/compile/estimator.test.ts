@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { computationOf } from '../engine/engine.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { lowerComputation } from '../engine/xla/lowering/lower.ts';
-import { type BuildOptions, fromConfig } from '../hugging-face/build-model.ts';
+import { type BuildOptions, fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { updateSeconds } from './budget/estimate.ts';
 import type { Strategy } from './budget/strategy.ts';

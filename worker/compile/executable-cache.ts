@@ -5,10 +5,10 @@ import { readBytes, withFile } from '../checkpoint/file.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
 import { cacheRoot } from '../engine/install/cache.ts';
 import { createByRename } from '../io/create-once.ts';
-import { isS3, joinLocation } from '../storage/location.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
-import type { Storage } from '../storage/storage.ts';
-import { codeOf } from '../storage/storage-error.ts';
+import { isS3, joinLocation } from '../io/storage/location.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import type { Storage } from '../io/storage/storage.ts';
+import { codeOf } from '../io/storage/storage-error.ts';
 
 const checksumBytes = 32;
 

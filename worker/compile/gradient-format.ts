@@ -1,5 +1,5 @@
+import { ConfigurationError } from '../errors/program-error.ts';
 import type { Graph } from '../graph/graph.ts';
-import { ConfigurationError } from '../program/program-error.ts';
 import { needsXla, type SearchOptions } from './budget/search-space.ts';
 import type { StepOptions } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';

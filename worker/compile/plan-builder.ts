@@ -1,8 +1,8 @@
 import { type CompileOptions, computationOf } from '../engine/engine.ts';
+import { GraphError } from '../errors/graph-error.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
 import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
-import { GraphError } from '../graph/graph-error.ts';
 import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';

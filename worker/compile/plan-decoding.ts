@@ -1,10 +1,10 @@
 import { computationOf } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
+import { GraphError } from '../errors/graph-error.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { captureDecoding } from '../graph/capture.ts';
 import type { CacheEntry, DecodingShape } from '../graph/decoding.ts';
-import { GraphError } from '../graph/graph-error.ts';
 import type { CompletionOptions, LossFunction, TrainingProgram } from '../program/define.ts';
-import { ProgramError } from '../program/program-error.ts';
 import { plannedPeakBytes } from './budget/peak.ts';
 import { type CompiledTraining, compileEvaluation } from './build.ts';
 import { type EvaluationPlan, traceEvaluation, withRepeatsOf } from './plan-evaluation.ts';

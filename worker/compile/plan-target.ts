@@ -7,15 +7,9 @@ import {
   poolBytesOf,
   type Ranks,
 } from '../engine/device-memory.ts';
-import {
-  type Compiler,
-  computationOf,
-  type Engine,
-  EngineError,
-  type EngineSettings,
-  type MemoryPool,
-} from '../engine/engine.ts';
+import { type Compiler, computationOf, type Engine, type EngineSettings, type MemoryPool } from '../engine/engine.ts';
 import { type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
+import { EngineError } from '../errors/engine-error.ts';
 import { formatBytes } from '../format.ts';
 import type { Graph, Node, Value } from '../graph/graph.ts';
 import { estimateSegmentBytes } from './segments/estimate-bytes.ts';

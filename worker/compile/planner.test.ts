@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { openEngine } from '../engine/open.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { fromConfig } from '../hugging-face/build-model.ts';
+import { fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import { type BuildRequest, hostBytes, hostMemoryProblem, planTraining } from './build.ts';

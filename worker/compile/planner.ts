@@ -1,11 +1,11 @@
 import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
+import { callProgram } from '../errors/program-error.ts';
 import { formatBytes } from '../format.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
-import { callProgram } from '../program/program-error.ts';
 import { checkSharding, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { Estimator } from './estimator.ts';

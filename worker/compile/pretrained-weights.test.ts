@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { weightsFile } from '../export/write-model.ts';
-import { materialize } from '../model-files/testing/materialize.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
-import { matchPretrainedWeights } from './pretrained-weights.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import { weightsFile } from '../models/export/write-model.ts';
+import { materialize } from '../models/files/testing/materialize.ts';
+import { matchPretrainedWeights } from '../models/pretrained-weights.ts';
 
 describe('initialWeights: job:NAME', () => {
   const tensor = { name: 'head/bias', shape: [1], data: Float32Array.of(7) };

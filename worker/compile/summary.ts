@@ -7,7 +7,7 @@ import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
-import type { Monitor } from '../validation/monitor.ts';
+import type { Monitor } from '../program/validation/monitor.ts';
 import type { Candidate } from './budget/estimate.ts';
 import type { Machine } from './machine.ts';
 import type { StepWork } from './step-work.ts';

@@ -3,12 +3,12 @@ import type { Remedies } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
 import { computeSecondsOf, type Operation, predictUpdate, scaled } from '../communication/schedule/predict-step.ts';
+import type { Activity } from '../communication/timeline/recorded-step.ts';
 import { type Bucket, bucketBytes } from '../communication/types.ts';
 import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
 import type { Plan } from '../memory/plan.ts';
-import { activityOf } from '../timeline/recorder.ts';
 import type { UpdateTime } from './budget/estimate.ts';
 import type { Machine, Speeds } from './machine.ts';
 
@@ -105,4 +105,38 @@ export function updateOperations(
     ...Array.from({ length: steps - 1 }, (_, at) => [...(at === 0 ? first : middle), betweenSteps]).flat(),
     ...last.slice(0, backward),
   ];
+}
+
+/** Returns undefined if the event continues the current activity. */
+export function activityOf(
+  event: Event,
+  { graph, bucketLayers }: { graph: Graph; bucketLayers: readonly number[] },
+): { kind: Activity; layer: number } | undefined {
+  switch (event.kind) {
+    case 'run': {
+      const { role, layer } = graph.nodes[event.node]!;
+      if (role === 'copy') return { kind: 'markReady', layer };
+      return { kind: role === 'forward' || role === 'update' ? role : 'backward', layer };
+    }
+    case 'await':
+      return { kind: 'wait', layer: bucketLayers[event.bucket]! };
+    case 'update':
+    case 'apply':
+    case 'average':
+    case 'constrain':
+      return { kind: 'update', layer: graph.variables[event.variable]!.layer };
+    case 'markReady':
+    case 'submit':
+      return { kind: 'markReady', layer: bucketLayers[event.bucket]! };
+    case 'copyBack':
+      return { kind: event.isCurrent ? 'markReady' : 'update', layer: bucketLayers[event.buckets[0]!]! };
+    case 'feed':
+    case 'sampleRandom':
+    case 'accumulate':
+    case 'randomKeys':
+    case 'optimizerScalars':
+    case 'read':
+    case 'free':
+      return undefined;
+  }
 }

@@ -1,9 +1,9 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
+import { asProgramError, ProgramError, textOf } from '../errors/program-error.ts';
 import { batchFeeds, type Feed, type Graph, type Value } from '../graph/graph.ts';
 import { dataOf, defaultIgnoreIndex } from '../graph/loss/objective.ts';
 import type { Batch, IterableDataset, TfDataset } from '../program/define.ts';
 import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
-import { asProgramError, ProgramError, textOf } from '../program/program-error.ts';
 import { isTfDataset, tfDataBatches } from './elements.ts';
 import { type DataPart, rejectUnknownKeys } from './samples.ts';
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { mock } from 'node:test';
-import { failureOf } from '../errors/classify.ts';
+import { failureOf } from '../program/classify.ts';
 import type { FeedSpec } from './batch.ts';
 import { DataThread, type DataTimeouts } from './data-thread.ts';
 import type { PreparedBatch } from './queue.ts';

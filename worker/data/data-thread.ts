@@ -1,8 +1,8 @@
 import { Worker } from 'node:worker_threads';
 import { DataError } from '../errors/data-error.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import type { Example } from '../graph/example.ts';
-import { ProgramError } from '../program/program-error.ts';
 import type { FeedSpec } from './batch.ts';
 import type { DataFingerprint } from './fingerprint.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';

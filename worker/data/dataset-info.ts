@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
+import { ProgramError } from '../errors/program-error.ts';
 import type { Dataset, DatasetInfo } from '../program/define.ts';
-import { ProgramError } from '../program/program-error.ts';
 
 /** Every checkpoint has the metadata in its header. */
 const maxMetadataBytes = 4 << 20;

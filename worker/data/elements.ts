@@ -1,5 +1,5 @@
+import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { Batch, BatchData, Dataset, TfDataset } from '../program/define.ts';
-import { ProgramError, textOf } from '../program/program-error.ts';
 import { rejectUnknownKeys } from './samples.ts';
 
 /** Detects a `tf.data` dataset by duck typing, since it may come from any copy of TensorFlow.js. */

@@ -1,5 +1,5 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { ConfigurationError } from '../program/program-error.ts';
+import { ConfigurationError } from '../errors/program-error.ts';
 
 const maxSteps = 2 ** 31 - 1;
 

@@ -1,6 +1,6 @@
+import { asProgramError } from '../errors/program-error.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, Dataset } from '../program/define.ts';
-import { asProgramError } from '../program/program-error.ts';
 import { batchesOf, type FeedSpec } from './batch.ts';
 import { originalIndices } from './random-split.ts';
 import { perSample } from './rows.ts';

@@ -1,8 +1,8 @@
 import { generator } from '../engine/random.ts';
+import { asProgramError, callProgram, ProgramError, textOf } from '../errors/program-error.ts';
 import { type Example, exampleOf } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch, Dataset, DatasetInfo, IndexedDataset, TfDataset, TrainingProgram } from '../program/define.ts';
-import { asProgramError, callProgram, ProgramError, textOf } from '../program/program-error.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { withTf } from '../program/with-tf.ts';
 import { batchesOf, type FeedSpec, feedsOf } from './batch.ts';

@@ -1,6 +1,6 @@
+import { ProgramError, textOf } from '../errors/program-error.ts';
 import type { ArrayDataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
-import { ProgramError, textOf } from '../program/program-error.ts';
 import { infoOf } from './dataset-info.ts';
 import { checkMapStyle, gather, isMapStyle } from './samples.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';

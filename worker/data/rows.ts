@@ -1,7 +1,7 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { Batch } from '../program/define.ts';
-import { ProgramError } from '../program/program-error.ts';
 import { type FeedSpec, feedsOf } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 import type { DataShard } from './source.ts';

@@ -1,4 +1,4 @@
-import { ProgramError, textOf } from '../program/program-error.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
 
 /**
  * A corrupt or truncated sample. If `getItem` throws it, the sample is skipped as long as the program's

@@ -1,10 +1,10 @@
 import { generator } from '../engine/random.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
 import { mapBatch } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
 import { permutation } from '../program/permutation.ts';
 import { isPixels } from '../program/pixels.ts';
-import { ProgramError, textOf } from '../program/program-error.ts';
 import { SampleError, type SkipBudget } from './sample-error.ts';
 import { dataScope } from './scope.ts';
 

@@ -1,11 +1,11 @@
 import { availableParallelism } from 'node:os';
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { failureOf } from '../errors/classify.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import type { Example } from '../graph/example.ts';
 import { writeOutputDirectly } from '../io/thread-output.ts';
+import { failureOf } from '../program/classify.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import { ProgramError } from '../program/program-error.ts';
 import { loaderLimits } from './loader/sizing.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { startRegistering, stopRegistering } from './opened-inputs.ts';

@@ -1,8 +1,9 @@
 import { busBytes } from '../communication/schedule/cost.ts';
 import { type AllReduceTime, type Bucket, type LinkConstants } from '../communication/types.ts';
+import { EngineError } from '../errors/engine-error.ts';
 import { formatBytes } from '../format.ts';
 import type { MemoryAccount } from './device-memory.ts';
-import { type DeviceAllReduce, type Diagnostics, EngineError, type MemoryPool } from './engine.ts';
+import { type DeviceAllReduce, type Diagnostics, type MemoryPool } from './engine.ts';
 
 /* What GPUs do between connecting and training. All ranks call these functions at the same time. */
 

@@ -1,4 +1,4 @@
-import { ProgramError } from '../program/program-error.ts';
+import { ProgramError } from './program-error.ts';
 
 /** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job even if it recurs. */
 export class DataUnavailableError extends ProgramError {

@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../engine/tf.ts';
+import { GraphError } from '../errors/graph-error.ts';
 import type { RandomInput } from './graph.ts';
-import { GraphError } from './graph-error.ts';
 
 /**
  * Infers the distribution of `sample` by sampling the standard uniform and normal distributions with the same seed.

@@ -1,5 +1,5 @@
 import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.ts';
-import { GraphError, missingOp } from './graph-error.ts';
+import { GraphError, missingOp } from '../errors/graph-error.ts';
 import type { Recording } from './recording.ts';
 
 /** Reason and alternative for each unsupported layer class. */

@@ -5,8 +5,8 @@ import { bytesOf, type DType, type HostData, hostArrays, immutableData } from '.
 import { type Tensor, type TensorInfo, tf } from '../engine/tf.ts';
 import type { KernelInputs, KernelOutputs } from '../engine/tfjs/device.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
+import { GraphError } from '../errors/graph-error.ts';
 import { type Constant, inputsOf, type Node, type Role, rootOf, type Value, type ValueId } from './graph.ts';
-import { GraphError } from './graph-error.ts';
 
 type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;
 

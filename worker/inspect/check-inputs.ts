@@ -1,17 +1,17 @@
 import { isAbsolute } from 'node:path';
 import { finishedModel, jobIn } from '../checkpoint/earlier-model.ts';
 import type { CompiledTraining } from '../compile/build.ts';
-import { matchPretrainedWeights, type WeightSourceContext } from '../compile/pretrained-weights.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSummary } from '../data/scope.ts';
+import { adviceOnPath, ProgramError } from '../errors/program-error.ts';
 import { needsExample } from '../graph/loss/objective.ts';
-import { initialWeightsSource, matchMessages } from '../model-files/initial-weights.ts';
+import { isS3 } from '../io/storage/location.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import { S3Error } from '../io/storage/s3-client.ts';
+import { initialWeightsSource, matchMessages } from '../models/files/initial-weights.ts';
+import { matchPretrainedWeights, type WeightSourceContext } from '../models/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
-import { adviceOnPath, ProgramError } from '../program/program-error.ts';
-import { isS3 } from '../storage/location.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
-import { S3Error } from '../storage/s3-client.ts';
 
 /** Result of checking a program's data and initial weights. */
 export interface InputCheck {

@@ -1,5 +1,5 @@
 import { parentPort, workerData } from 'node:worker_threads';
-import { allowMissingWeights } from '../hugging-face/from-pretrained.ts';
+import { allowMissingWeights } from '../models/hugging-face/from-pretrained.ts';
 import type { DryRun } from './local-job.ts';
 import { predict } from './predict.ts';
 import { DryRunError, type DryRunRequest, type PlanOptions, type Prediction } from './prediction.ts';

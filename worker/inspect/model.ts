@@ -2,15 +2,15 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { locateJobs, type StoredJob } from '../checkpoint/locate.ts';
 import { smallStateBytes } from '../checkpoint/state-buffer.ts';
-import { pageName } from '../export/page/page.ts';
-import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../export/write-model.ts';
-import { type BaseOptions, baseOpener } from '../hugging-face/base-model.ts';
-import { type CheckpointModel, readModel, UnusableCheckpointError } from '../model-files/read-model.ts';
+import { isS3, joinLocation } from '../io/storage/location.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import type { FileAccess } from '../io/storage/storage.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
+import { pageName } from '../models/export/page/page.ts';
+import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../models/export/write-model.ts';
+import { type CheckpointModel, readModel, UnusableCheckpointError } from '../models/files/read-model.ts';
+import { type BaseOptions, baseOpener } from '../models/hugging-face/base-model.ts';
 import { exportsAdapter } from '../program/pretrained.ts';
-import { isS3, joinLocation } from '../storage/location.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
-import type { FileAccess } from '../storage/storage.ts';
-import { StorageError } from '../storage/storage-error.ts';
 
 /** Parses the file name of a checkpoint. Undefined for other files. */
 export function stepOf(file: string): number | 'best' | undefined {

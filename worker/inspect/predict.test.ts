@@ -9,7 +9,7 @@ import { estimatedTarget, outputBytes, targetOf } from '../compile/plan-target.t
 import { Planner } from '../compile/planner.ts';
 import { hostFloat32 } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { fixture, readSafetensors } from '../hugging-face/testing/fine-tune.ts';
+import { fixture, readSafetensors } from '../models/hugging-face/testing/fine-tune.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';

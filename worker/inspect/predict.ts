@@ -16,9 +16,9 @@ import { DevicelessCompiler } from '../engine/xla/deviceless.ts';
 import { formatBytes } from '../format.ts';
 import { needsExample } from '../graph/loss/objective.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
-import { isWorthReferring } from '../hugging-face/base-model.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
+import { isWorthReferring } from '../models/hugging-face/base-model.ts';
 import { exportsAdapter, quantizedShapes } from '../program/pretrained.ts';
 import { forecast, predictScaling, predictTradeOff } from './forecast.ts';
 import {

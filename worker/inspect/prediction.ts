@@ -8,7 +8,7 @@ import type { LinkOverrides } from '../compile/machine.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { GpuModel } from '../engine/gpu-models.ts';
-import { resolveLocation } from '../storage/location.ts';
+import { resolveLocation } from '../io/storage/location.ts';
 
 export interface DryRunRequest {
   job: { name: string; namespace: string; spec: TrainingJobSpec };

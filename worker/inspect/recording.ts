@@ -1,10 +1,15 @@
 import { writeFileSync } from 'node:fs';
-import { type DelayBreakdown, delayBreakdown } from '../timeline/delay-breakdown.ts';
-import { bucketLabel, type RecordedStep, type ReducedBucket, type Timeline } from '../timeline/recorded-step.ts';
-import { traceOf } from '../timeline/trace.ts';
+import { type DelayBreakdown, delayBreakdown } from '../communication/timeline/delay-breakdown.ts';
+import {
+  bucketLabel,
+  type RecordedStep,
+  type ReducedBucket,
+  type Timeline,
+} from '../communication/timeline/recorded-step.ts';
+import { traceOf } from '../communication/timeline/trace.ts';
 
+export { isSharded } from '../communication/timeline/recorded-step.ts';
 export { bucketBytes } from '../communication/types.ts';
-export { isSharded } from '../timeline/recorded-step.ts';
 
 /** One recorded step and the timeline that contains it. */
 export interface Recording {

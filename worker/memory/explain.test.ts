@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { EngineError } from '../engine/engine.ts';
+import { EngineError } from '../errors/engine-error.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Schedule } from './event.ts';
 import { withEvent } from './explain.ts';

@@ -1,4 +1,5 @@
-import { EngineError, segmentKernel } from '../engine/engine.ts';
+import { segmentKernel } from '../engine/engine.ts';
+import { EngineError } from '../errors/engine-error.ts';
 import { formatBytes } from '../format.ts';
 import { type Graph, type Node } from '../graph/graph.ts';
 import type { Event, Schedule } from './event.ts';

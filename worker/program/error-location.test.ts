@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { callProgram, ProgramError } from '../errors/program-error.ts';
 import { withLocation } from './error-location.ts';
 import { loadProgram } from './load.ts';
-import { callProgram, ProgramError } from './program-error.ts';
 
 describe('withLocation', () => {
   let folder: string;

@@ -3,9 +3,9 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { z } from 'zod';
+import { ConfigurationError, ProgramError } from '../errors/program-error.ts';
 import { loadProgram } from './load.ts';
 import { parseParameters } from './parameters.ts';
-import { ConfigurationError, ProgramError } from './program-error.ts';
 import { programFiles } from './program-files.ts';
 
 describe('loadProgram', () => {

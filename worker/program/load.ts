@@ -5,12 +5,12 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { z } from 'zod';
 import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
+import { adviceOnPath, ProgramError, textOf } from '../errors/program-error.ts';
 import { applyNetworkSettings } from '../io/network.ts';
 import { lossSchema } from './check-loss.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
 import { callable, matching, optionProblems, options } from './options.ts';
-import { adviceOnPath, ProgramError, textOf } from './program-error.ts';
 import { provideToPrograms } from './provided-packages.ts';
 import { withMathRandom } from './seeded-random.ts';
 

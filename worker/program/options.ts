@@ -1,7 +1,7 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
-import { textOf } from './program-error.ts';
+import { textOf } from '../errors/program-error.ts';
 
 /** One message per issue of `value`: the option's path from `root`, followed by the schema's message. */
 export function optionProblems(schema: z.ZodType, value: unknown, ...root: string[]): string[] {

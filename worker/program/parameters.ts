@@ -1,9 +1,9 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { ConfigurationError, callProgram, ProgramError } from '../errors/program-error.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
 import { optionProblems } from './options.ts';
-import { ConfigurationError, callProgram, ProgramError } from './program-error.ts';
 
 /**
  * Parses training.parameters with the program's schema. Throws a {@link ConfigurationError} that lists all problems.

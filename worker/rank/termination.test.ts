@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { terminationMessage } from '@hayate/crds/worker-config.ts';
-import { AllReduceError } from '../communication/all-reduce-error.ts';
+import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { portInUse } from '../errors/port-in-use.ts';
+import { StorageError, storageError } from '../io/storage/storage-error.ts';
 import { MembershipError } from '../membership/member.ts';
-import { StorageError, storageError } from '../storage/storage-error.ts';
 import {
   afterGroupFailure,
   exitCode,

@@ -1,11 +1,11 @@
 import { exitCodes, type FailureClass, linkDown } from '@hayate/crds/exit-codes.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
-import { AllReduceError, allReduceClasses } from '../communication/all-reduce-error.ts';
+import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';
 import type { Termination } from '../errors/termination.ts';
+import { StorageError, type StorageErrorCode } from '../io/storage/storage-error.ts';
 import { MembershipError } from '../membership/member.ts';
-import { StorageError, type StorageErrorCode } from '../storage/storage-error.ts';
 
 /** A fatal error that carries the worker's exit status. */
 export class WorkerError extends Error {

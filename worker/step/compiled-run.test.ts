@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
-import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { type BuildRequest, buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { AllReduceError } from '../errors/all-reduce-error.ts';
 import type { Batch, LossFunction, Tensor, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './gradient-reducer.ts';
 import type { TrainingEvent } from './messages.ts';

@@ -6,9 +6,9 @@ import { planDecoder } from '../compile/plan-decoding.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import type { LayersModel } from '../engine/tf.ts';
-import { isCausal } from '../hugging-face/config.ts';
-import { fromPretrained } from '../hugging-face/from-pretrained.ts';
-import { addMixtral, addSmolLm3, cases, fixture, start } from '../hugging-face/testing/fine-tune.ts';
+import { isCausal } from '../models/hugging-face/config.ts';
+import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
+import { addMixtral, addSmolLm3, cases, fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import type { CompletionOptions, TrainingProgram } from '../program/define.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 

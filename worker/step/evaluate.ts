@@ -5,10 +5,10 @@ import { type EvaluationPlan, traceEvaluation } from '../compile/plan-evaluation
 import { targetOf } from '../compile/plan-target.ts';
 import { feedSpecs } from '../data/batch.ts';
 import type { PreparedBatch } from '../data/queue.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import { type MetricLayout, splitStatistics } from '../graph/loss/statistics.ts';
 import { withBatchSize } from '../graph/model.ts';
 import type { MetricSum } from '../membership/generated/control.ts';
-import { ProgramError } from '../program/program-error.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';

@@ -7,7 +7,7 @@ import type { CompiledTraining } from '../compile/build.ts';
 import { allBuckets } from '../compile/plan-counts.ts';
 import type { DeviceAllReduce, Engine } from '../engine/engine.ts';
 import type { Handle } from '../engine/tensor.ts';
-import type { StepClock } from '../timeline/recorder.ts';
+import type { StepClock } from './recorder.ts';
 
 /** A range of elements within a bucket. */
 export interface BucketRegion {

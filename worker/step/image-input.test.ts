@@ -11,10 +11,10 @@ import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { writeModel } from '../export/write-model.ts';
-import { readModel } from '../model-files/read-model.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import { writeModel } from '../models/export/write-model.ts';
+import { readModel } from '../models/files/read-model.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
-import { defaultStorage } from '../storage/open-storage.ts';
 import { trainSingleRank } from './testing/train-single-rank.ts';
 
 const stripes = path.resolve(import.meta.dirname, '../../deploy/examples/stripes/training');

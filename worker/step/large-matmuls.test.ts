@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { buildTraining } from '../compile/build.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
-import { fromConfig } from '../hugging-face/build-model.ts';
+import { fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { trainSingleRank } from './testing/train-single-rank.ts';
 

@@ -1,7 +1,7 @@
 import type { CountPlan } from '../compile/plan-counts.ts';
 import type { PreparedBatch } from '../data/queue.ts';
 import type { HostData } from '../engine/tensor.ts';
-import { ProgramError } from '../program/program-error.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import type { RunRequest } from './messages.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';

@@ -6,7 +6,7 @@ import type { BucketSizes } from '../communication/schedule/buckets.ts';
 import { buildTraining } from '../compile/build.ts';
 import type { Engine } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
-import { failureOf } from '../errors/classify.ts';
+import { failureOf } from '../program/classify.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { HostReducer, loopback } from './gradient-reducer.ts';
 import type { RunRequest } from './messages.ts';

@@ -1,6 +1,6 @@
-import { AllReduceError } from '../communication/all-reduce-error.ts';
 import { gradientBuckets } from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
+import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Deviations } from './deviations.ts';
 import type { GradientReducer } from './gradient-reducer.ts';

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import { buildTraining, type CompiledTraining } from '../compile/build.ts';
 import { feedSpecs, feedsOf } from '../data/batch.ts';
-import { type Engine, EngineError, type ExecutableStore } from '../engine/engine.ts';
+import { type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { EngineError } from '../errors/engine-error.ts';
 import type { Batch, TrainingProgram } from '../program/define.ts';
 import { withTf } from '../program/with-tf.ts';
 import { DeviceReducer, HostReducer } from './gradient-reducer.ts';

@@ -1,10 +1,10 @@
 import { elementsOf, type HostData } from '../engine/tensor.ts';
+import { ProgramError } from '../errors/program-error.ts';
 import type { Feed, Node, RandomInput, Value } from '../graph/graph.ts';
 import { sampleInto, uniformOf } from '../graph/random-input.ts';
 import type { Event, Schedule } from '../memory/event.ts';
 import { withEvent } from '../memory/explain.ts';
-import { ProgramError } from '../program/program-error.ts';
-import type { StepRecorder } from '../timeline/recorder.ts';
+import type { StepRecorder } from './recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
 export interface StepResult {

@@ -1,6 +1,6 @@
 import { setTimeout } from 'node:timers/promises';
 import { globalBatchSizeOf } from '../compile/build.ts';
-import { validationSchedule } from '../validation/schedule.ts';
+import { validationSchedule } from '../program/validation/schedule.ts';
 import type { Checkpointer } from './checkpointer.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { digestState } from '@hayate/worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '@hayate/worker/checkpoint/format.ts';
-import type { Timeline } from '@hayate/worker/timeline/recorded-step.ts';
+import type { Timeline } from '@hayate/worker/communication/timeline/recorded-step.ts';
 import type { Terminal } from '../output.ts';
 import { explain } from './explain.ts';
 

@@ -11,8 +11,8 @@ import path from 'node:path';
 import { env } from 'node:process';
 import { parseArgs } from 'node:util';
 import { generator } from '../../../worker/engine/random.ts';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
 import { visibleGpus } from '../../../worker/inspect/gpus.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { machineWith, median } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
 

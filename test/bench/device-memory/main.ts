@@ -16,7 +16,7 @@ import type { Engine } from '../../../worker/engine/engine.ts';
 import { gpuModelOf } from '../../../worker/engine/gpu-models.ts';
 import { loadPlugin } from '../../../worker/engine/install/xla/load.ts';
 import { formatBytes } from '../../../worker/format.ts';
-import { allowMissingWeights } from '../../../worker/hugging-face/from-pretrained.ts';
+import { allowMissingWeights } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import { exampleJob } from '../../gpu/examples.ts';
 import { tinyConfig, writeInputs } from '../chat/main.ts';
 import { machineWith } from '../document.ts';

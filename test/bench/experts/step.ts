@@ -1,8 +1,8 @@
 /** Hayate's side of the CPU part of `npm run bench -- experts`. Its argument is a {@link StepCase}. */
 import assert from 'node:assert/strict';
 import { openEngine } from '../../../worker/engine/open.ts';
-import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
-import { start } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
+import { start } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { defineTraining } from '../../../worker/program/define.ts';
 import { trainSingleRank } from '../../../worker/step/testing/train-single-rank.ts';
 

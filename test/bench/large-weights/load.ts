@@ -8,9 +8,9 @@ import { planRounds, stagedIn, stagingBytes } from '../../../worker/compile/base
 import { buildTraining, describeTraining } from '../../../worker/compile/build.ts';
 import { xlaSettings } from '../../../worker/engine/choose-engine.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
-import { digestBaseFiles } from '../../../worker/hugging-face/base-model.ts';
-import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
-import { fetchWeights } from '../../../worker/hugging-face/load-weights.ts';
+import { digestBaseFiles } from '../../../worker/models/hugging-face/base-model.ts';
+import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
+import { fetchWeights } from '../../../worker/models/hugging-face/load-weights.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { BaseWeights } from '../../../worker/rank/compute/base-weights.ts';
 

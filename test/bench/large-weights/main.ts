@@ -8,7 +8,7 @@ import { existsSync, globSync, mkdirSync, mkdtempDisposableSync, rmSync, statSyn
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { integerOption, thisMachine } from '../document.ts';
 
 const hayate = [process.execPath, path.resolve(import.meta.dirname, '../../../deploy/cli/hayate.js')];

@@ -2,8 +2,8 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { busBytes } from '../../../worker/communication/schedule/cost.ts';
 import { predictUpdate } from '../../../worker/communication/schedule/predict-step.ts';
-import { withMeasuredTimes } from '../../../worker/timeline/recorded-step.ts';
-import { firstRecordedStep } from '../../../worker/timeline/recordings.ts';
+import { withMeasuredTimes } from '../../../worker/communication/timeline/recorded-step.ts';
+import { firstRecordedStep } from '../../../worker/step/recordings.ts';
 import { median } from '../document.ts';
 import { buildNetwork, firstNodeSentBytes, shapeLinks } from '../network.ts';
 import { onSharedGpu } from '../shared-gpu.ts';

@@ -13,7 +13,7 @@ import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { parseArgs } from 'node:util';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { thisMachine } from '../document.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type CoreEvent, eventResource, type Pod, podResource } from '@hayate/operator/kube/core.ts';
-import { startS3Server } from '../../../worker/storage/testing/s3-server.ts';
+import { startS3Server } from '../../../worker/io/storage/testing/s3-server.ts';
 import { apply, reflectorOf } from '../kubernetes.ts';
 
 /** The address of the first node, on which pods reach the servers of tests. */

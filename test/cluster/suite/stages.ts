@@ -3,7 +3,7 @@ import { mkdtempDisposableSync, readFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parse } from 'yaml';
-import { commit, HubServer } from '../../../worker/hugging-face/testing/hub-server.ts';
+import { commit, HubServer } from '../../../worker/models/hugging-face/testing/hub-server.ts';
 import { writeTinyChatModel } from '../../e2e/chat/tiny-model.ts';
 import { apply, kubectl, run, waitForSuccess } from '../kubernetes.ts';
 

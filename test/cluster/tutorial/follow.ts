@@ -4,8 +4,8 @@ import { cpSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { version } from '@hayate/crds/version.ts';
-import { HubServer } from '../../../worker/hugging-face/testing/hub-server.ts';
-import { startS3Server } from '../../../worker/storage/testing/s3-server.ts';
+import { startS3Server } from '../../../worker/io/storage/testing/s3-server.ts';
+import { HubServer } from '../../../worker/models/hugging-face/testing/hub-server.ts';
 import { discover } from '../../chart/dashboards/discovery.ts';
 import { dashboards } from '../../chart/dashboards/expressions.ts';
 import { startDocumentedPrometheus } from '../../chart/dashboards/monitored-cluster.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import path from 'node:path';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
-import { installSeaweedFs } from '../../../worker/storage/testing/s3-server.ts';
+import { installSeaweedFs } from '../../../worker/io/storage/testing/s3-server.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 
 describe('the cluster tutorial @long @linux', () => {
   it('works as written and fills every dashboard panel, and the cluster check passes on CPUs', async function () {

@@ -1,8 +1,8 @@
 import { type Node, transformer } from '../../../worker/builtin/transformer.ts';
 import { generator } from '../../../worker/engine/random.ts';
 import type { Tf } from '../../../worker/engine/tf.ts';
-import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../../worker/program/define.ts';
 import { tiedOutputHead } from '../../../worker/program/layers.ts';
 

@@ -8,7 +8,7 @@ import { parse } from 'yaml';
 import { splitOf } from '../../../worker/builtin/fine-tuning.ts';
 import { shuffledIndices } from '../../../worker/data/samples.ts';
 import type { PackedDataset } from '../../../worker/data/text/sequence.ts';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { loadBuiltin } from '../../../worker/program/load.ts';
 import { parseParameters } from '../../../worker/program/parameters.ts';
 import { startOllama } from './ollama.ts';

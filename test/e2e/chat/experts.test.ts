@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { splitOf } from '../../../worker/builtin/fine-tuning.ts';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
-import { readWeights } from '../../../worker/model-files/read-weights.ts';
+import { readWeights } from '../../../worker/models/files/read-weights.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 const examples = path.join(root, 'deploy/examples/hugging-face');

@@ -8,7 +8,7 @@ import { promisify } from 'node:util';
 import { generator } from '../../../worker/engine/random.ts';
 import { installProblem } from '../../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 /** HAYATE_TEST_DEVICE=cpu is a dry run on XLA's CPU plugin. */

@@ -4,9 +4,9 @@ import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, statS
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { commit, HubServer } from '../../../worker/hugging-face/testing/hub-server.ts';
-import { transformersPython } from '../../../worker/hugging-face/testing/python.ts';
-import { startS3Server } from '../../../worker/storage/testing/s3-server.ts';
+import { startS3Server } from '../../../worker/io/storage/testing/s3-server.ts';
+import { commit, HubServer } from '../../../worker/models/hugging-face/testing/hub-server.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { writeTinyChatModel } from './tiny-model.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');

@@ -19,7 +19,7 @@ import { Encoder, labelBit } from '../../../worker/data/text/encode.ts';
 import { compileJinja } from '../../../worker/data/text/jinja.ts';
 import { fromJson } from '../../../worker/data/text/python-values.ts';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
-import { fromPretrained } from '../../../worker/hugging-face/from-pretrained.ts';
+import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
 
 const packages = ['trl==1.20.0', 'jinja2==3.1.6', 'markupsafe==3.0.4'];

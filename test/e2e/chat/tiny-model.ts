@@ -1,7 +1,7 @@
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 
-const fixtures = path.resolve(import.meta.dirname, '../../../worker/hugging-face/testing/fixtures');
+const fixtures = path.resolve(import.meta.dirname, '../../../worker/models/hugging-face/testing/fixtures');
 
 /** Writes a random chat model with one token per letter, which stands in for SmolLM2 in the examples. */
 export function writeTinyChatModel(folder: string): void {

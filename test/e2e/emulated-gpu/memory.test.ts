@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { complete, outputs, programNamed } from '../outcomes.ts';
 import type { WorkerGroupOptions } from '../worker-group.ts';
 import { EmulatedGpuRig } from './rig.ts';

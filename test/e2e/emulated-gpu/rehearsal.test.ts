@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { fixture, relativeError } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture, relativeError } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { complete, outputs, programNamed } from '../outcomes.ts';
 import { rankPids } from '../rank-processes.ts';
 import { range, type WorkerGroupOptions } from '../worker-group.ts';

@@ -8,7 +8,7 @@ import {
   type LedgerEntry,
   readLedger,
 } from '../../../worker/engine/xla/testing/emulated-gpu/emulator.ts';
-import { readSafetensors } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { readSafetensors } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from '../engine-env.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';
 

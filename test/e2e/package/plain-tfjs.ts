@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { trainedModel, writeModel } from '../../../worker/export/write-model.ts';
 import { captureTraining } from '../../../worker/graph/capture.ts';
+import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
+import { trainedModel, writeModel } from '../../../worker/models/export/write-model.ts';
 import { inputValues, layerModels } from '../../../worker/program/testing/layer-models.ts';
-import { defaultStorage } from '../../../worker/storage/open-storage.ts';
 
 /** Predicts with each model, and again after zeroing its embedding table, and then with `loadModel`. */
 const script = `

@@ -12,15 +12,15 @@ import { buildTraining } from '../../../worker/compile/build.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { type Tensor, tf } from '../../../worker/engine/tf.ts';
-import { defaultFormats, trainedModel, writeModel } from '../../../worker/export/write-model.ts';
+import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
 import { aggregateMetrics } from '../../../worker/membership/aggregate.ts';
 import { memoryProfile } from '../../../worker/memory/profile.ts';
+import { defaultFormats, trainedModel, writeModel } from '../../../worker/models/export/write-model.ts';
 import type { Batch, TrainingProgram } from '../../../worker/program/define.ts';
 import { withTf } from '../../../worker/program/with-tf.ts';
 import type { FromCompute } from '../../../worker/rank/compute/messages.ts';
 import { singleRankReducer } from '../../../worker/step/gradient-reducer.ts';
 import { runTraining } from '../../../worker/step/run.ts';
-import { defaultStorage } from '../../../worker/storage/open-storage.ts';
 import { missing, openBrowser } from './browser.ts';
 import { strokesOf } from './strokes.ts';
 

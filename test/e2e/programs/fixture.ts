@@ -1,4 +1,4 @@
-import { cases, fixture, programOf } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { cases, fixture, programOf } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 
 /** The program of the case that FIXTURE_CASE names. With HANGS_AT_STEP, it gets no data for that step. */
 const given = cases[process.env['FIXTURE_CASE']!]!;

@@ -1,5 +1,5 @@
 import { defineTraining, fromPretrained } from 'hayate';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 
 const length = 8;
 const { build } = await fromPretrained(fixture('llama3'));

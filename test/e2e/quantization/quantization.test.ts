@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
-import { fixture, readSafetensors } from '../../../worker/hugging-face/testing/fine-tune.ts';
+import { fixture, readSafetensors } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { engineEnvOf } from '../engine-env.ts';
 import { type Completed, complete, outputs, programNamed } from '../outcomes.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';

@@ -12,7 +12,7 @@ HERE = pathlib.Path(__file__).parent
 sys.path.append(str(HERE / "../../bench/pytorch"))
 from quantized_training import QuantizedPods
 
-MODEL = HERE / "../../../worker/hugging-face/testing/fixtures/llama3"
+MODEL = HERE / "../../../worker/models/hugging-face/testing/fixtures/llama3"
 LENGTH = 8
 GLOBAL_BATCH_SIZE = 12
 ACCUMULATION = 2

@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
+import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
 import { TensorBoardRun } from '../../../worker/rank/tensorboard/run.ts';
-import { defaultStorage } from '../../../worker/storage/open-storage.ts';
 import { findTensorBoard, missing } from './install.ts';
 
 /** Prints the series that TensorBoard would plot: run → tag → [step, value]. */

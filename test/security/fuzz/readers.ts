@@ -12,14 +12,14 @@ import { createScope, withScope } from '../../../worker/data/scope.ts';
 import { DataServer } from '../../../worker/data/testing/data-server.ts';
 import { fixture as dataFixture } from '../../../worker/data/testing/shards.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
-import { openRepository } from '../../../worker/hub/repository.ts';
-import { openStateDict } from '../../../worker/hugging-face/load-weights.ts';
-import { fixture } from '../../../worker/hugging-face/testing/fine-tune.ts';
-import { readModel } from '../../../worker/model-files/read-model.ts';
-import { readWeights } from '../../../worker/model-files/read-weights.ts';
-import type { StreamedTensor } from '../../../worker/model-files/source-tensor.ts';
+import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
+import { readModel } from '../../../worker/models/files/read-model.ts';
+import { readWeights } from '../../../worker/models/files/read-weights.ts';
+import type { StreamedTensor } from '../../../worker/models/files/source-tensor.ts';
+import { openStateDict } from '../../../worker/models/hugging-face/load-weights.ts';
+import { openRepository } from '../../../worker/models/hugging-face/repository.ts';
+import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
-import { defaultStorage } from '../../../worker/storage/open-storage.ts';
 import { binaryMutation, jsonMutation, type Mutation } from './mutations.ts';
 
 export interface Reader {

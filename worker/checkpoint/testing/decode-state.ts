@@ -1,4 +1,4 @@
-import { defaultStorage } from '../../storage/open-storage.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { memoryFile } from '../file.ts';
 import { type CheckpointRequirements, loadState } from '../read.ts';
 import { allocateState } from '../state-buffer.ts';

@@ -1,5 +1,5 @@
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import { AllReduceError } from '../all-reduce-error.ts';
+import { AllReduceError } from '../../errors/all-reduce-error.ts';
 import { canBlock } from './blocking-socket.ts';
 import type { Connector } from './connector.ts';
 import { GrpcConnector } from './grpc.ts';

@@ -1,7 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
-import { type AllReduceErrorCode, allReduceClasses } from '../all-reduce-error.ts';
+import { type AllReduceErrorCode, allReduceClasses } from '../../errors/all-reduce-error.ts';
 import { ConnectionClosedError } from './stream.ts';
 
 /** Control messages between two ranks. */

@@ -1,7 +1,7 @@
 import type { Duplex } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import { AllReduceError, unreachableError } from '../all-reduce-error.ts';
+import { AllReduceError, unreachableError } from '../../errors/all-reduce-error.ts';
 import { handshakeTimeoutMs } from '../auth/unauthenticated.ts';
 import { type Connection, resetConnection } from './connection.ts';
 import type { Address, Connector } from './connector.ts';

@@ -1,10 +1,10 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { slotNamesOf } from '../../engine/updates.ts';
+import { ConfigurationError } from '../../errors/program-error.ts';
 import type { Graph } from '../../graph/graph.ts';
 import { blocksPerSegment } from '../../graph/partition.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
-import { ConfigurationError } from '../../program/program-error.ts';
 import type { StepOptions } from '../plan-step.ts';
 import type { PlanTarget } from '../plan-target.ts';
 import { workingShards } from '../planned-sharding.ts';

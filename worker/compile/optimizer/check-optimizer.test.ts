@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { checkOptimizer } from './check-optimizer.ts';
 
 describe('checkOptimizer', () => {

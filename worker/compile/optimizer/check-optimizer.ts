@@ -1,9 +1,9 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
 import { didYouMean, integer, mustBe, nonNegative, optionProblems, options, select } from '../../program/options.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 
 const positive = z.number(mustBe('a number above 0')).positive().optional();
 const fraction = z.number(mustBe('a number of at least 0 and below 1')).min(0).lt(1).optional();

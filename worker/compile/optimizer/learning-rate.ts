@@ -1,5 +1,5 @@
+import { callProgram, ProgramError, textOf } from '../../errors/program-error.ts';
 import type { LearningRate } from '../../program/optimizer.ts';
-import { callProgram, ProgramError, textOf } from '../../program/program-error.ts';
 
 /**
  * The learning rate after `step` of `steps` optimizer updates.

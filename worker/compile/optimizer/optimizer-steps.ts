@@ -1,8 +1,8 @@
 import type { OptimizerStep } from '../../engine/updates.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Graph, Variable } from '../../graph/graph.ts';
 import type { Pass, Passes } from '../../memory/event.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
-import { ProgramError } from '../../program/program-error.ts';
 
 /** The epsilon of TensorFlow.js's optimizers. */
 const defaultEpsilon = 1e-7;

@@ -1,7 +1,7 @@
 import { z } from 'zod';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { mustBe, optionProblems, options } from '../../program/options.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { type DataFiles, openFiles } from '../shards/files.ts';
 import { normalizedLabel } from '../text/documents.ts';

@@ -1,5 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { textOf } from '../../program/program-error.ts';
+import { textOf } from '../../errors/program-error.ts';
 import { normalizedLabel } from '../text/documents.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */

@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } fr
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { generator } from '../../engine/random.ts';
-import { failureOf } from '../../errors/classify.ts';
+import { failureOf } from '../../program/classify.ts';
 import { SampleError } from '../sample-error.ts';
 import { createScope, withScope } from '../scope.ts';
 import { imageFolder } from './folder.ts';

@@ -2,7 +2,7 @@
 import { createRequire } from 'node:module';
 import type * as ImageRs from '@napi-rs/image';
 import type Sharp from 'sharp';
-import { ProgramError, textOf } from '../../program/program-error.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 
 const require = createRequire(import.meta.url);
 

@@ -1,5 +1,5 @@
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import { type Bitmap, crop, flipHorizontally, toGrayscale } from './bitmap.ts';
 import { decodeAny, decodePlain, withDecoderSlot } from './decode.ts';
 import { centerRegion, randomRegion, resizedSize } from './geometry.ts';

@@ -1,5 +1,5 @@
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { Pair, Transform } from '../../program/pixels.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 
 /**
  * Image transforms with the names, arguments and defaults of PyTorch's torchvision. A size is in pixels: a number or

@@ -1,8 +1,8 @@
 import { setImmediate } from 'node:timers/promises';
 import { getHeapStatistics } from 'node:v8';
+import { textOf } from '../../errors/program-error.ts';
 import { Thread } from '../../io/thread-calls.ts';
 import type { IndexedDataset } from '../../program/define.ts';
-import { textOf } from '../../program/program-error.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { PreparedBatch } from '../queue.ts';
 import { emptyFeeds, firstSamples, perSample } from '../rows.ts';

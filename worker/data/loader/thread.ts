@@ -1,11 +1,11 @@
 import { setImmediate } from 'node:timers/promises';
 import { workerData } from 'node:worker_threads';
+import { textOf } from '../../errors/program-error.ts';
 import { serveCalls } from '../../io/thread-calls.ts';
 import { writeOutputDirectly } from '../../io/thread-output.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
-import { textOf } from '../../program/program-error.ts';
 import { withMathRandom } from '../../program/seeded-random.ts';
 import type { OpenRequest } from '../messages.ts';
 import type { SkippedSample } from '../sample-error.ts';

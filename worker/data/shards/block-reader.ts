@@ -1,4 +1,4 @@
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { SampleAddress } from './order.ts';
 
 /** A sample before decoding, or the reason why it is unreadable. It can be sent to a loader thread. */

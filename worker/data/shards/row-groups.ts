@@ -1,5 +1,5 @@
 import type { RowGroup } from 'hyparquet';
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { SampleError } from '../sample-error.ts';
 import { dataScope } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';

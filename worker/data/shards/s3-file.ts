@@ -1,7 +1,7 @@
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
-import { S3Error } from '../../storage/s3-client.ts';
-import type { Storage } from '../../storage/storage.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { S3Error } from '../../io/storage/s3-client.ts';
+import type { Storage } from '../../io/storage/storage.ts';
 
 /** Ranges grow, because a stream may be opened only to read a header. */
 const firstRangeBytes = 1 << 20;

@@ -1,6 +1,6 @@
 import { generator } from '../../engine/random.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Batch, IndexedDataset } from '../../program/define.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import type { BatchIndices, SampleSource } from '../samples.ts';

@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto';
 import { existsSync, renameSync, writeFileSync } from 'node:fs';
 import { z } from 'zod';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 import { dataScope } from '../scope.ts';
 import { type DataFile, type FileOptions, isRemote, mapFiles, openFile, optionsFor } from './files.ts';
 import { recordBytes, tarSamples } from './tar.ts';

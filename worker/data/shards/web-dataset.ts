@@ -1,6 +1,6 @@
+import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import type { IndexedDataset } from '../../program/define.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';

@@ -1,4 +1,4 @@
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Chat, commonLength } from './documents.ts';
 import { compileJinja, type Render } from './jinja.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync } from 'node:fs';
 import { pathToFileURL } from 'node:url';
-import { fromPretrained } from '../../hugging-face/from-pretrained.ts';
+import { fromPretrained } from '../../models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';

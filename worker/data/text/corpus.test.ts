@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { datasetResolver, openDatasetFile } from '../../hub/dataset.ts';
+import { datasetResolver, openDatasetFile } from '../../io/hub/dataset.ts';
 import { createScope, withScope } from '../scope.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';

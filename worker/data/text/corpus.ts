@@ -5,7 +5,7 @@ import { crc32 } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { dataScope, withScope } from '../scope.ts';

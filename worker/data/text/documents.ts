@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { flagOf, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
 import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';

@@ -1,4 +1,4 @@
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { beginsWith, ChatTemplate, type LabelledText, type TemplateTokens } from './chat-template.ts';
 import {

@@ -1,5 +1,5 @@
+import { ProgramError } from '../../errors/program-error.ts';
 import { Thread } from '../../io/thread-calls.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import type { RowFormat, TextFormat } from './documents.ts';
 import type { EncodedRow, Encoder, EncodeSettings } from './encode.ts';
 import type { TokenizerSource } from './tokenizer.ts';

@@ -1,5 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { textOf } from '../../program/program-error.ts';
+import { textOf } from '../../errors/program-error.ts';
 import { type Dict, fromJson, isDict, unboxed } from './python-values.ts';
 
 /** In the form of transformers, whichever form the data has. */

@@ -2,7 +2,7 @@ import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
 import type { Info } from 'csv-parse';
 import type { SchemaTree } from 'hyparquet';
-import { ProgramError } from '../../program/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
 import { loadBlock } from '../shards/block-reader.ts';
 import type { DataFile } from '../shards/files.ts';

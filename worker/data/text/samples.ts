@@ -1,6 +1,6 @@
+import { ProgramError } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent, quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type Corpus, readTokens } from './corpus.ts';

@@ -1,5 +1,5 @@
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { IndexedDataset } from '../../program/define.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 
 /** A sample for next-token prediction. Both arrays are `[sequenceLength]`. */
 export interface TokenSequence {

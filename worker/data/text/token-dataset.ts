@@ -1,4 +1,4 @@
-import { ProgramError, textOf } from '../../program/program-error.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownKeys } from '../samples.ts';

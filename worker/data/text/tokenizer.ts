@@ -1,7 +1,7 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { ProgramError, textOf } from '../../program/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { registerInput } from '../opened-inputs.ts';
 import { sharedAcrossThreads } from '../scope.ts';

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { type EagerEngine, EngineError } from '../engine.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { type EagerEngine } from '../engine.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import type { DType, Handle } from '../tensor.ts';
 import { sliceUpdatesContract, transfersContract } from './transfers-contract.ts';

@@ -1,5 +1,6 @@
 import { env } from 'node:process';
-import { EngineError, type EngineSettings } from '../engine.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { type EngineSettings } from '../engine.ts';
 import { loadPlugin } from '../install/xla/load.ts';
 
 /** Settings for XLA engine tests: the GPU if HAYATE_TEST_DEVICE is gpu, otherwise the CPU. */

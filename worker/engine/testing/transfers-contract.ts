@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { type EagerEngine, EngineError } from '../engine.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { type EagerEngine } from '../engine.ts';
 import type { Handle } from '../tensor.ts';
 
 const sum = (numbers: readonly number[]) => numbers.reduce((a, b) => a + b, 0);

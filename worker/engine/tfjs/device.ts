@@ -1,6 +1,6 @@
 import { getKernel, type KernelBackend, type NamedAttrMap, type TensorInfo } from '@tensorflow/tfjs-core';
+import { EngineError } from '../../errors/engine-error.ts';
 import type { ByteMeter } from '../byte-meter.ts';
-import { EngineError } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import { type DType, elementsOf, type HostData, hostArrays } from '../tensor.ts';
 

@@ -1,5 +1,6 @@
 import type { TensorInfo } from '@tensorflow/tfjs-core';
-import { type EagerEngine, EngineError, type EngineName, outOfMemory, type Transfer } from '../engine.ts';
+import { EngineError, outOfMemory } from '../../errors/engine-error.ts';
+import { type EagerEngine, type EngineName, type Transfer } from '../engine.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
 import { type DType, elementsOf, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../updates.ts';

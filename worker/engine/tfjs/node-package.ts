@@ -2,7 +2,8 @@ import { createRequire } from 'node:module';
 import { cwd, dlopen, platform } from 'node:process';
 import util from 'node:util';
 import { engine, findBackend, type KernelBackend, version_core } from '@tensorflow/tfjs-core';
-import { EngineError, type EngineSettings } from '../engine.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { type EngineSettings } from '../engine.ts';
 
 /** The backend name that tfjs-node registers. */
 export const nodeBackendName = 'tensorflow';

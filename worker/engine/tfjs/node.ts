@@ -1,6 +1,7 @@
 import { type DataId, DataStorage, engine, type KernelBackend, reshape, type TensorInfo } from '@tensorflow/tfjs-core';
+import { EngineError } from '../../errors/engine-error.ts';
 import { ByteMeter } from '../byte-meter.ts';
-import { EngineError, type EngineSettings } from '../engine.ts';
+import { type EngineSettings } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import { override } from '../override.ts';
 import { bytesOf, type HostData } from '../tensor.ts';

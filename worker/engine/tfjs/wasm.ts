@@ -1,7 +1,7 @@
 import type { BackendWasm } from '@tensorflow/tfjs-backend-wasm';
 import * as tf from '@tensorflow/tfjs-core';
+import { EngineError } from '../../errors/engine-error.ts';
 import type { ByteMeter } from '../byte-meter.ts';
-import { EngineError } from '../engine.ts';
 import type { KernelAttrs } from '../kernel-call.ts';
 import { override } from '../override.ts';
 import { bytesOf, type DType, type HostData } from '../tensor.ts';

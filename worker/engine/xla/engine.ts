@@ -1,3 +1,4 @@
+import { EngineError } from '../../errors/engine-error.ts';
 import { ByteMeter } from '../byte-meter.ts';
 import {
   type CommunicationBuffer,
@@ -15,7 +16,6 @@ import {
   type DeviceAllReduce,
   type DeviceMemory,
   type Engine,
-  EngineError,
   type EngineSettings,
   segmentKernel,
   type Transfer,

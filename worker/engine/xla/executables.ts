@@ -1,8 +1,9 @@
 import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
+import { EngineError } from '../../errors/engine-error.ts';
 import type { AttentionTarget } from '../attention-choice.ts';
 import type { Computation } from '../computation.ts';
-import { type CompileOptions, EngineError, type EngineSettings, type ExecutableStore } from '../engine.ts';
+import { type CompileOptions, type EngineSettings, type ExecutableStore } from '../engine.ts';
 import { lowerComputation } from './lowering/lower.ts';
 import type { Executable, PjrtClient, XlaOptions } from './pjrt/client.ts';
 

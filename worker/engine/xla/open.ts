@@ -1,5 +1,6 @@
 import { env } from 'node:process';
-import { type Engine, EngineError, type EngineSettings } from '../engine.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { type Engine, type EngineSettings } from '../engine.ts';
 import { XlaEngine } from './engine.ts';
 import { compilationConcurrency, Executables } from './executables.ts';
 import { NcclAllReduce } from './nccl/all-reduce.ts';

@@ -1,7 +1,7 @@
-import { EngineError } from '../../engine/engine.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { EngineError } from '../../errors/engine-error.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import { inputsOf, type Node, rootOf, type ValueId } from '../graph.ts';
-import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
 import { type GradientRule, unbroadcast } from './rule.ts';
 import { batchedGather, fusedRules, gradientRules, needsUnbroadcast } from './rules.ts';

@@ -1,5 +1,5 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { GraphError } from '../graph-error.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import type { Decomposition } from './rule.ts';
 
 type Subscripts = readonly string[];

@@ -1,7 +1,7 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import type { MetricName } from '../../program/define.ts';
 import { type BuiltinLoss, builtinLoss, isLossName, isRegressionLoss } from '../../program/loss-names.ts';
-import { GraphError } from '../graph-error.ts';
 import { fusedLoss, oneHot } from './loss.ts';
 import { type Mask, masked, maskedLabels, maskIgnored } from './masks.ts';
 import { type Mean, maskedMean, toRatio } from './mean.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import type { Tensor, Tf } from '../../engine/tf.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import type { LossName, TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
-import { GraphError } from '../graph-error.ts';
 
 const capture = (program: TrainingProgram) => captureTraining({ program, parameters: {}, batchSize: 8, seed: 5 });
 

@@ -1,7 +1,7 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
 import { inputsOf, type Node, type ValueId } from '../graph.ts';
-import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
 import type { Objective } from './objective.ts';
 

@@ -1,7 +1,7 @@
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
+import { asGraphError, GraphError } from '../../errors/graph-error.ts';
 import type { LossFunction } from '../../program/define.ts';
 import type { BuiltinLoss } from '../../program/loss-names.ts';
-import { asGraphError, GraphError } from '../graph-error.ts';
 import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';

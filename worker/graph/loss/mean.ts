@@ -1,7 +1,7 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
-import { textOf } from '../../program/program-error.ts';
+import { GraphError } from '../../errors/graph-error.ts';
+import { textOf } from '../../errors/program-error.ts';
 import { dependentsOf, type Graph, type LossScaleFeed } from '../graph.ts';
-import { GraphError } from '../graph-error.ts';
 import type { Recording } from '../recording.ts';
 import { type Mask, masked, unmaskedCount } from './masks.ts';
 

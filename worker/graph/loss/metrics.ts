@@ -1,6 +1,6 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { asGraphError, GraphError } from '../../errors/graph-error.ts';
 import type { MetricFunction, Metrics, ValidationOptions } from '../../program/define.ts';
-import { asGraphError, GraphError } from '../graph-error.ts';
 import { builtinMetric, type MetricInput, meanStatistics, type Statistics } from './builtin-metrics.ts';
 import { jointArguments, signatureAdvice } from './loss.ts';
 import { parseMeans } from './mean.ts';

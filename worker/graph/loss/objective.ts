@@ -1,9 +1,9 @@
 import { type DType, elementsOf } from '../../engine/tensor.ts';
+import { GraphError } from '../../errors/graph-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Batch, BatchData, Loss, LossFunction, LossName, LossOptions } from '../../program/define.ts';
 import { type BuiltinLoss, builtinLoss, isCrossEntropy } from '../../program/loss-names.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import type { Feed } from '../graph.ts';
-import { GraphError } from '../graph-error.ts';
 
 /** As in PyTorch's `CrossEntropyLoss`. */
 export const defaultIgnoreIndex = -100;

@@ -1,8 +1,8 @@
 import { Worker } from 'node:worker_threads';
-import { answeringQuestions, type Rank0Questions } from '../../hub/rank0.ts';
+import { textOf } from '../../errors/program-error.ts';
+import { answeringQuestions, type Rank0Questions } from '../../io/hub/rank0.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { withLocation } from '../../program/error-location.ts';
-import { textOf } from '../../program/program-error.ts';
 import type { Call, CallbackRequest, Outcome, Returned } from './messages.ts';
 
 const maxWaitingReports = 10_000;

@@ -1,10 +1,10 @@
 import { parentPort, workerData } from 'node:worker_threads';
+import { textOf } from '../../errors/program-error.ts';
 import { writeOutputDirectly } from '../../io/thread-output.ts';
 import { withLocation } from '../../program/error-location.ts';
 import { loadProgram } from '../../program/load.ts';
 import { callable, optionProblems, options } from '../../program/options.ts';
 import { parseParameters } from '../../program/parameters.ts';
-import { textOf } from '../../program/program-error.ts';
 import type { Call, CallbackRequest, Returned } from './messages.ts';
 
 writeOutputDirectly(process.env);

@@ -1,19 +1,19 @@
 import { wholeTensor } from '../../checkpoint/shards.ts';
 import { chunkBytes, type StateLayout, totalBytes } from '../../checkpoint/state-buffer.ts';
-import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
 import { elementsOf, type Handle } from '../../engine/tensor.ts';
+import { AllReduceError } from '../../errors/all-reduce-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { HostTensor, Shard, StateTensor } from '../../graph/saved-model.ts';
-import { matchStateDict, openStateDict } from '../../hugging-face/load-weights.ts';
-import { listNames } from '../../model-files/initial-weights.ts';
-import { matchQuantized } from '../../model-files/quantized-weights.ts';
-import { weightsError } from '../../model-files/read-weights.ts';
-import { loadReads, planReads, type Read } from '../../model-files/sharded-reading.ts';
-import type { SourceTensor } from '../../model-files/source-tensor.ts';
+import type { PieceReceivers, PieceSender } from '../../membership/transfer/pieces.ts';
+import { listNames } from '../../models/files/initial-weights.ts';
+import { matchQuantized } from '../../models/files/quantized-weights.ts';
+import { weightsError } from '../../models/files/read-weights.ts';
+import { loadReads, planReads, type Read } from '../../models/files/sharded-reading.ts';
+import type { SourceTensor } from '../../models/files/source-tensor.ts';
+import { matchStateDict, openStateDict } from '../../models/hugging-face/load-weights.ts';
 import { quantizedShapes } from '../../program/pretrained.ts';
-import { ProgramError } from '../../program/program-error.ts';
 import { padded } from '../../step/state-transfer.ts';
-import type { PieceReceivers, PieceSender } from '../../transfer/pieces.ts';
 
 export interface ReadBaseRequest {
   /** The weights of one round, in the staging buffer. */
@@ -45,7 +45,8 @@ export class BaseWeights {
     const all = (this.#sources ??= await this.#match(new Set(names)));
     const sources = targets.map(({ name }) => all.get(name)!);
     // The compute threads of other jobs start without loading gRPC.
-    if (sharing) this.#peers ??= new (await import('../../transfer/pieces.ts')).PieceSender(sharing.receivers);
+    if (sharing)
+      this.#peers ??= new (await import('../../membership/transfer/pieces.ts')).PieceSender(sharing.receivers);
     const series = { totalBytes: totalBytes(initializers.frozen!), buffers: this.#buffers };
     try {
       await loadReads(readsOf(sources, sharing?.reader ?? wholeTensor), { targets, peers: this.#peers, series });

@@ -6,7 +6,7 @@ import type { DataFingerprint } from '../../data/fingerprint.ts';
 import { digestOf } from '../../data/opened-inputs.ts';
 import { encodingVersion } from '../../data/text/corpus.ts';
 import { slotNamesOf } from '../../engine/updates.ts';
-import { identifySource } from '../../hugging-face/model-source.ts';
+import { identifySource } from '../../models/hugging-face/model-source.ts';
 import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
 /** Collects the job's identity. The main thread adds the program's files and the number of updates. */

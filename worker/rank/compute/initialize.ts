@@ -3,17 +3,17 @@ import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors } from '../../checkpoint/state-buffer.ts';
-import { AllReduceError } from '../../communication/all-reduce-error.ts';
 import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
-import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../compile/pretrained-weights.ts';
+import { AllReduceError } from '../../errors/all-reduce-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Shard } from '../../graph/saved-model.ts';
-import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../model-files/initial-weights.ts';
-import { weightsError } from '../../model-files/read-weights.ts';
-import { loadReads, planReads } from '../../model-files/sharded-reading.ts';
-import type { SourceTensor } from '../../model-files/source-tensor.ts';
-import { ProgramError } from '../../program/program-error.ts';
-import type { PieceReceivers } from '../../transfer/pieces.ts';
+import type { PieceReceivers } from '../../membership/transfer/pieces.ts';
+import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../models/files/initial-weights.ts';
+import { weightsError } from '../../models/files/read-weights.ts';
+import { loadReads, planReads } from '../../models/files/sharded-reading.ts';
+import type { SourceTensor } from '../../models/files/source-tensor.ts';
+import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../models/pretrained-weights.ts';
 
 export interface InitializeRequest {
   /** The state buffer. */
@@ -78,7 +78,7 @@ async function readShare(
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
-  using peers = receivers && new (await import('../../transfer/pieces.ts')).PieceSender(receivers);
+  using peers = receivers && new (await import('../../membership/transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name, isOfBaseModel }) =>

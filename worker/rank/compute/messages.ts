@@ -10,9 +10,9 @@ import type { ComputeFailure } from '../../errors/termination.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import type { Call } from '../../io/thread-calls.ts';
 import type { PretrainedSource } from '../../program/pretrained.ts';
+import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
-import type { ValidationOutcome } from '../../validation/early-stopping.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
 

@@ -20,6 +20,7 @@ import {
   hostMemoryProblem,
   type TracedTraining,
 } from '../../compile/build.ts';
+import { forEvaluation } from '../../compile/evaluation-only.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
@@ -30,26 +31,25 @@ import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '
 import { describeAccount } from '../../engine/device-memory.ts';
 import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
-import { failureOf, withDoctorHint } from '../../errors/classify.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { HostTensor, StateTensor } from '../../graph/saved-model.ts';
-import { isWorthReferring } from '../../hugging-face/base-model.ts';
-import { checkDeclaredSize } from '../../hugging-face/load-weights.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
-import { initialWeightsSource, loadingProgress } from '../../model-files/initial-weights.ts';
+import { initialWeightsSource, loadingProgress } from '../../models/files/initial-weights.ts';
+import { isWorthReferring } from '../../models/hugging-face/base-model.ts';
+import { checkDeclaredSize } from '../../models/hugging-face/load-weights.ts';
+import { failureOf, withDoctorHint } from '../../program/classify.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../../program/parameters.ts';
+import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { SnapshotLock } from '../../step/snapshot-lock.ts';
-import { StorageError } from '../../storage/storage-error.ts';
-import type { ValidationOutcome } from '../../validation/early-stopping.ts';
-import { forEvaluation } from '../../validation/evaluation-only.ts';
 import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, hasShardedWeights, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
-import type { MatchSummary } from '../../model-files/initial-weights.ts';
+import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';

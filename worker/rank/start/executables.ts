@@ -1,8 +1,8 @@
 import { openExecutableCache, verifyChecksum, withChecksum } from '../../compile/executable-cache.ts';
 import type { ExecutableStore } from '../../engine/engine.ts';
+import { joinLocation } from '../../io/storage/location.ts';
 import type { Member } from '../../membership/member.ts';
 import type { RecoveryPeer } from '../../membership/recovery/service.ts';
-import { joinLocation } from '../../storage/location.ts';
 import type { Context } from '../context.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 

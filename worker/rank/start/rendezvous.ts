@@ -17,15 +17,15 @@ import {
   totalBytes,
   withoutSlots,
 } from '../../checkpoint/state-buffer.ts';
-import { peerLostError } from '../../communication/all-reduce-error.ts';
 import { defaultChannels, startChannels } from '../../communication/channels.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import { hasTwoLevels } from '../../communication/schedule/sharding.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary, DeviceHandshake, IdentifiedBuild } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import { peerLostError } from '../../errors/all-reduce-error.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
-import type { MatchSummary } from '../../model-files/initial-weights.ts';
+import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { GradientAllReduce, StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';

@@ -9,8 +9,8 @@ import { type BaseWeight, planRounds, stagedBytes, stagedIn, stagingBytes } from
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { Termination } from '../../errors/termination.ts';
 import type { HostTensor, TensorSpec } from '../../graph/saved-model.ts';
-import { loadingProgress, type MatchSummary } from '../../model-files/initial-weights.ts';
-import { isS3 } from '../../storage/location.ts';
+import { isS3 } from '../../io/storage/location.ts';
+import { loadingProgress, type MatchSummary } from '../../models/files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { StorageError } from '../../storage/storage-error.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from './checkpoint-watchdog.ts';
 
 describe('the checkpoint watchdog', () => {

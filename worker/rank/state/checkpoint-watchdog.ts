@@ -1,7 +1,7 @@
 import type { BuildSummary } from '../../compile/summary.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { formatSeconds } from '../../format.ts';
-import { StorageError } from '../../storage/storage-error.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
 
 /** A healthy storage is assumed to be at least this fast. */
 const minBytesPerSecond = 20e6;

@@ -3,9 +3,9 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { attemptDirectory, checkpointName } from '../../checkpoint/job-directory.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import { openRepository } from '../../hub/repository.ts';
-import { fixture } from '../../hugging-face/testing/fine-tune.ts';
-import { commit, HubServer } from '../../hugging-face/testing/hub-server.ts';
+import { openRepository } from '../../models/hugging-face/repository.ts';
+import { fixture } from '../../models/hugging-face/testing/fine-tune.ts';
+import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
 import type { Context } from '../context.ts';
 import { PretrainedFiles } from './initial-weights.ts';
 

@@ -1,6 +1,6 @@
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
-import { openStorage } from '../../storage/open-storage.ts';
-import type { Storage } from '../../storage/storage.ts';
+import { openStorage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /** The storage with the job's timeout. After SIGTERM, it waits for at least the pod's grace period. */

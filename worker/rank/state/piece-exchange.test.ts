@@ -5,7 +5,7 @@ import { credentials } from '../../../test/security/credentials.ts';
 import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
 import { allocateState } from '../../checkpoint/state-buffer.ts';
 import { openControlPort } from '../../membership/control-port.ts';
-import { PieceSender, servePieces } from '../../transfer/pieces.ts';
+import { PieceSender, servePieces } from '../../membership/transfer/pieces.ts';
 
 const host = '127.0.0.1';
 

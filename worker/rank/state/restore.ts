@@ -15,9 +15,9 @@ import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
 import type { Counters, TrainingState } from '../../checkpoint/state.ts';
 import { updatesAfter } from '../../compile/optimizer/update-schedule.ts';
-import type { PinRevision } from '../../hub/revisions.ts';
-import { isS3, joinLocation, resolveLocation } from '../../storage/location.ts';
-import { storageError } from '../../storage/storage-error.ts';
+import type { PinRevision } from '../../io/hub/revisions.ts';
+import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
+import { storageError } from '../../io/storage/storage-error.ts';
 import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
 import { jobStorage } from './job-storage.ts';

@@ -7,11 +7,11 @@ import { distribute, type Peers } from '../../checkpoint/pieces.ts';
 import { readNewest, runShardTask, type ShardTask } from '../../checkpoint/read.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
-import { readModel } from '../../model-files/read-model.ts';
-import { readWeights } from '../../model-files/read-weights.ts';
-import { materialize } from '../../model-files/testing/materialize.ts';
-import { defaultStorage } from '../../storage/open-storage.ts';
-import type { Storage } from '../../storage/storage.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
+import { readModel } from '../../models/files/read-model.ts';
+import { readWeights } from '../../models/files/read-weights.ts';
+import { materialize } from '../../models/files/testing/materialize.ts';
 import { Saver } from './saver.ts';
 
 const layoutOf = (elements: number): StateLayout => ({

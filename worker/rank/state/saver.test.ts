@@ -3,11 +3,11 @@ import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, wr
 import { tmpdir } from 'node:os';
 import { readNewest } from '../../checkpoint/read.ts';
 import { allocateState, allTensors } from '../../checkpoint/state-buffer.ts';
-import { writeModel } from '../../export/write-model.ts';
-import { readModel } from '../../model-files/read-model.ts';
-import { readWeights } from '../../model-files/read-weights.ts';
-import { defaultStorage as storage } from '../../storage/open-storage.ts';
-import { faultyDisk } from '../../storage/testing/faulty-disk.ts';
+import { defaultStorage as storage } from '../../io/storage/open-storage.ts';
+import { faultyDisk } from '../../io/storage/testing/faulty-disk.ts';
+import { writeModel } from '../../models/export/write-model.ts';
+import { readModel } from '../../models/files/read-model.ts';
+import { readWeights } from '../../models/files/read-weights.ts';
 import { packMessage, unpackMessage } from '../compute/pack.ts';
 import { terminationOf } from '../termination.ts';
 import { Saver, type SaverOptions } from './saver.ts';

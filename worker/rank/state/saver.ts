@@ -20,14 +20,14 @@ import { hasShardedWeights, smallStateBytes, totalBytes, withoutSlots } from '..
 import { runTasks } from '../../checkpoint/tasks/pool.ts';
 import { type WriteOptions, writeCheckpoint } from '../../checkpoint/write.ts';
 import { NonFiniteError } from '../../errors/non-finite.ts';
-import { holdsBaseModel } from '../../export/hugging-face.ts';
-import { defaultFormats, trainedModel, writeModel } from '../../export/write-model.ts';
 import type { SavedModel, StateTensor, TensorSpec } from '../../graph/saved-model.ts';
-import { baseOpener } from '../../hugging-face/base-model.ts';
-import { readModel } from '../../model-files/read-model.ts';
-import { joinLocation } from '../../storage/location.ts';
-import { chunksOf, type FileAccess } from '../../storage/storage.ts';
-import { storageError } from '../../storage/storage-error.ts';
+import { joinLocation } from '../../io/storage/location.ts';
+import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
+import { storageError } from '../../io/storage/storage-error.ts';
+import { holdsBaseModel } from '../../models/export/hugging-face.ts';
+import { defaultFormats, trainedModel, writeModel } from '../../models/export/write-model.ts';
+import { readModel } from '../../models/files/read-model.ts';
+import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
   /** Observes each write. A late best model counts too, since it delays the checkpoints. */

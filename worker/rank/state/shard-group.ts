@@ -12,12 +12,12 @@ import { allTensors, type StateLayout, totalBytes } from '../../checkpoint/state
 import { formatAddress } from '../../communication/transport/connector.ts';
 import { rankNames } from '../../format.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
+import { isS3, joinLocation } from '../../io/storage/location.ts';
+import type { FileAccess } from '../../io/storage/storage.ts';
+import { codeOf, storageError } from '../../io/storage/storage-error.ts';
 import { openControlPort } from '../../membership/control-port.ts';
-import { isS3, joinLocation } from '../../storage/location.ts';
-import type { FileAccess } from '../../storage/storage.ts';
-import { codeOf, storageError } from '../../storage/storage-error.ts';
-import { RemoteFiles, serveFiles } from '../../transfer/files.ts';
-import { type PieceReceivers, PieceSender, servePieces } from '../../transfer/pieces.ts';
+import { RemoteFiles, serveFiles } from '../../membership/transfer/files.ts';
+import { type PieceReceivers, PieceSender, servePieces } from '../../membership/transfer/pieces.ts';
 import { type Context, times } from '../context.ts';
 import type { Group } from '../group/group.ts';
 import type { Retained } from '../group/retained.ts';

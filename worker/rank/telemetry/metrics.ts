@@ -1,11 +1,11 @@
 import type { Network, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { Counter, Gauge, Histogram, type Metric, Registry } from 'prom-client';
 import type { ValidationResult } from '../../checkpoint/history.ts';
+import type { DelayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
 import type { StepWork } from '../../compile/step-work.ts';
 import { type MemoryAccount, partsOf } from '../../engine/device-memory.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
 import type { StepDone } from '../../step/messages.ts';
-import type { DelayBreakdown } from '../../timeline/delay-breakdown.ts';
 import type { CompilationTotals } from './compilation.ts';
 
 /** Read at scrape time. */

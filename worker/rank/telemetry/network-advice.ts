@@ -2,13 +2,13 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { maxWaitedShare, networkAdvice } from '../../communication/schedule/advice.ts';
 import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { computeSecondsOf } from '../../communication/schedule/predict-step.ts';
+import { secondsIn } from '../../communication/timeline/delay-breakdown.ts';
+import { type RecordedStep, withMeasuredTimes } from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import { isBetter } from '../../compile/budget/estimate.ts';
 import type { BuildSummary, Contender } from '../../compile/summary.ts';
 import { remediesOf, timeOfUpdate } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
-import { secondsIn } from '../../timeline/delay-breakdown.ts';
-import { type RecordedStep, withMeasuredTimes } from '../../timeline/recorded-step.ts';
 
 interface Agreed {
   plan: AllReducePlan;

@@ -10,14 +10,14 @@ import {
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { lowerBoundForLink, withGradientType } from '../../communication/schedule/predict-step.ts';
+import { delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
+import { type RecordedStep, recordedBuckets, type Timeline } from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
-import { isCausal } from '../../hugging-face/config.ts';
-import type { MatchSummary } from '../../model-files/initial-weights.ts';
+import type { MatchSummary } from '../../models/files/initial-weights.ts';
+import { isCausal } from '../../models/hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
-import { delayBreakdown } from '../../timeline/delay-breakdown.ts';
-import { type RecordedStep, recordedBuckets, type Timeline } from '../../timeline/recorded-step.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
 /** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { systemCalls } from '../../io/storage/file-system.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
+import { faultyDisk } from '../../io/storage/testing/faulty-disk.ts';
 import type { StepDone } from '../../step/messages.ts';
-import { systemCalls } from '../../storage/file-system.ts';
-import { defaultStorage } from '../../storage/open-storage.ts';
-import type { Storage } from '../../storage/storage.ts';
-import { faultyDisk } from '../../storage/testing/faulty-disk.ts';
 import { Event } from './generated/event.ts';
 import { TensorBoardRun } from './run.ts';
 

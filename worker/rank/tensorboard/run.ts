@@ -2,10 +2,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { listDirectory } from '../../checkpoint/file.ts';
 import type { ValidationResult } from '../../checkpoint/history.ts';
+import { isS3, joinLocation } from '../../io/storage/location.ts';
+import type { Storage } from '../../io/storage/storage.ts';
+import { storageError } from '../../io/storage/storage-error.ts';
 import type { StepDone } from '../../step/messages.ts';
-import { isS3, joinLocation } from '../../storage/location.ts';
-import type { Storage } from '../../storage/storage.ts';
-import { storageError } from '../../storage/storage-error.ts';
 import { fileHeader, scalarsEvent } from './record.ts';
 
 export interface TensorBoardOptions {

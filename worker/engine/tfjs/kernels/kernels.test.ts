@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { EngineError } from '../../../errors/engine-error.ts';
 import type { EagerEngine } from '../../engine.ts';
-import { EngineError } from '../../engine.ts';
 import type { KernelCall } from '../../kernel-call.ts';
 import { openEngine } from '../../open.ts';
 import { generator } from '../../random.ts';

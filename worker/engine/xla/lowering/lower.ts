@@ -1,5 +1,5 @@
+import { EngineError } from '../../../errors/engine-error.ts';
 import type { Computation, TensorType } from '../../computation.ts';
-import { EngineError } from '../../engine.ts';
 import { type KernelCall, mapInputs } from '../../kernel-call.ts';
 import type { Context, Target } from './kernels/lowering.ts';
 import { lowerings } from './kernels/table.ts';

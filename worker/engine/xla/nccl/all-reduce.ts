@@ -1,12 +1,12 @@
-import { AllReduceError } from '../../../communication/all-reduce-error.ts';
 import type { Transfer } from '../../../communication/transfer-times.ts';
+import { AllReduceError } from '../../../errors/all-reduce-error.ts';
+import { EngineError } from '../../../errors/engine-error.ts';
 import { type CommunicationBuffer, elementBytes, regionsOf, type TensorType, tensorBytes } from '../../computation.ts';
 import {
   type AllReduceWatchdog,
   type DeviceAllReduce,
   type DeviceCollective,
   type DevicePlace,
-  EngineError,
   type EngineSettings,
 } from '../../engine.ts';
 import { ncclAdvice, versionText } from '../../install/cuda/nccl.ts';

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { failureOf } from '../../../errors/classify.ts';
+import { failureOf } from '../../../program/classify.ts';
 import { ncclProblem } from './nccl-problems.ts';
 
 /** Returns the worker failure that these NCCL messages cause. */

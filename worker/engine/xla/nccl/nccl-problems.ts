@@ -1,5 +1,5 @@
-import { AllReduceError } from '../../../communication/all-reduce-error.ts';
-import { EngineError, type EngineErrorCode } from '../../engine.ts';
+import { AllReduceError } from '../../../errors/all-reduce-error.ts';
+import { EngineError, type EngineErrorCode } from '../../../errors/engine-error.ts';
 
 interface Problem {
   /** Matches the messages of NCCL 2.14 to 2.32. */

@@ -1,7 +1,8 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { BinaryWriter, WireType } from '@bufbuild/protobuf/wire';
+import { EngineError } from '../../../errors/engine-error.ts';
 import { elementBytes, type TensorType } from '../../computation.ts';
-import { type DeviceMemory, EngineError, type MemoryPool, type Transfer } from '../../engine.ts';
+import { type DeviceMemory, type MemoryPool, type Transfer } from '../../engine.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import type { LoadedPlugin } from '../../install/xla/load.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';

@@ -1,4 +1,4 @@
-import { EngineError, outOfMemory } from '../../engine.ts';
+import { EngineError, outOfMemory } from '../../../errors/engine-error.ts';
 
 /** XLA appends whole modules to some messages. The error's `cause` keeps them. */
 const maxMessageLength = 800;

@@ -1,6 +1,6 @@
 import { availableParallelism, cpus } from 'node:os';
+import { EngineError } from '../../../errors/engine-error.ts';
 import { capacityOf, nominalBytesOf } from '../../device-memory.ts';
-import { EngineError } from '../../engine.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';

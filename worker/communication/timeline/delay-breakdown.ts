@@ -1,0 +1,84 @@
+import { allReduceSeconds } from '../schedule/cost.ts';
+import { lowerBoundForLink } from '../schedule/predict-step.ts';
+import { planRoutes, sliceBytesFor } from '../schedule/routes.ts';
+import { bucketBytes } from '../types.ts';
+import { type Activity, isSharded, type RecordedStep, recordedSeconds, type Timeline } from './recorded-step.ts';
+
+export interface DelayBreakdown {
+  seconds: number;
+  lowerBoundSeconds: number;
+  /** Seconds per cause. They sum to `seconds − lowerBoundSeconds`. */
+  causes: {
+    /** The compute thread copied or sent gradients. */
+    copies: number;
+    /** Another rank was late. */
+    straggler: number;
+    /** The link was slower than during calibration. */
+    slowLink: number;
+    /** Only in a sharded step, which waited for its all-gathers and reduce-scatters. */
+    sharding?: number;
+    /** Unattributed time, such as message latency, bucketing and CPU contention. */
+    other: number;
+  };
+}
+
+/** Attributes the time by which a recorded step exceeded its lower bound to the causes that were measured. */
+export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
+  const seconds = recordedSeconds(step);
+  if (isSharded(timeline)) {
+    // The link's lower bound covers only all-reduces, so that of a sharded step is its compute time.
+    const copies = secondsIn(step, ['markReady']);
+    const sharding = secondsIn(step, ['wait']);
+    const causes = { copies, straggler: 0, slowLink: 0, sharding, other: 0 };
+    return { seconds, lowerBoundSeconds: seconds - copies - sharding, causes };
+  }
+  const lowerBoundSeconds = lowerBoundOf(timeline, step, () => 0);
+  // `copies` uses the shortest recorded time of each layer, because the OS may preempt this rank while it sends.
+  const withCopies = lowerBoundOf(timeline, step, (layer) =>
+    Math.min(...[step, ...timeline.steps].map((one) => secondsIn(one, ['markReady'], layer))),
+  );
+  const waits = waitsOf(timeline, step);
+  const excess = Math.max(0, seconds - lowerBoundSeconds);
+  const copies = Math.min(excess, withCopies - lowerBoundSeconds);
+  const straggler = Math.min(excess - copies, total(waits.map(({ late }) => late)));
+  const slowLink = Math.min(excess - copies - straggler, total(waits.map(({ slow }) => slow)));
+  const other = seconds - lowerBoundSeconds - copies - straggler - slowLink;
+  return { seconds, lowerBoundSeconds, causes: { copies, straggler, slowLink, other } };
+}
+
+function lowerBoundOf(timeline: Timeline, step: RecordedStep, copySecondsOf: (layer: number) => number): number {
+  const layers = timeline.layers.map(({ gradientBytes }, at) => ({
+    gradientBytes,
+    forwardSeconds: secondsIn(step, ['forward', 'update'], at + 1),
+    backwardSeconds: secondsIn(step, ['backward'], at + 1) + copySecondsOf(at + 1),
+  }));
+  // Kernels that run before the first layer are recorded as layer 0.
+  const between = secondsIn(step, ['between']) + secondsIn(step, ['forward', 'backward', 'update', 'markReady'], 0);
+  return lowerBoundForLink(layers, timeline, timeline.constants, between);
+}
+
+/** How many seconds of the wait for each bucket were due to a late rank, and to a slow link. */
+function waitsOf(timeline: Timeline, step: RecordedStep): { late: number; slow: number }[] {
+  const { constants, worldSize, ranksPerHost, order, chunkBytes } = timeline;
+  const buckets = timeline.buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
+  const plan = { worldSize, ranksPerHost, order, chunkBytes, sliceBytes: sliceBytesFor(constants), buckets };
+  const routes = planRoutes(plan, 1);
+  return step.buckets.map(({ waitedMs, latest, busyMs }, id) => {
+    const formula = allReduceSeconds(buckets[id]!.collective, bucketBytes(buckets[id]!), plan, constants);
+    // Small buckets take negligible link time, so any wait is due to a straggler.
+    if (routes[id]?.by === 'computeThread') return { late: Math.max(0, waitedMs / 1000 - formula), slow: 0 };
+    const late = Math.min(waitedMs / 1000, Math.max(0, (latest?.waitedMs ?? 0) / 1000 - formula));
+    const slow = Math.min(waitedMs / 1000 - late, Math.max(0, busyMs / 1000 - late - formula));
+    return { late, slow };
+  });
+}
+
+/** Total time spent in `activities`, by one layer or by all. */
+export function secondsIn({ intervals }: RecordedStep, activities: readonly Activity[], layer?: number): number {
+  const matching = intervals.filter((one) => activities.includes(one.kind) && one.layer === (layer ?? one.layer));
+  return total(matching.map(({ startMs, endMs }) => (endMs - startMs) / 1000));
+}
+
+function total(values: readonly number[]): number {
+  return values.reduce((sum, value) => sum + value, 0);
+}

@@ -1,0 +1,136 @@
+import { z } from 'zod';
+import type { Operation } from '../schedule/predict-step.ts';
+import { type AllReducePlan, type Bucket, collectives, type LinkConstants, phases } from '../types.ts';
+
+/** Milliseconds since the recorded backward pass began. */
+const ms = z.number();
+
+/** Activities of the compute thread. `wait` is exposed communication, and `between` is all work between two steps. */
+const activity = z.enum(['forward', 'backward', 'update', 'markReady', 'wait', 'between']);
+export type Activity = z.output<typeof activity>;
+
+const interval = z.object({
+  kind: activity,
+  /** Layer 1 is closest to the input. 0 means no particular layer. */
+  layer: z.int().min(0),
+  startMs: ms,
+  endMs: ms,
+});
+export type Interval = z.output<typeof interval>;
+
+const reducedBucket = z.object({
+  /** When the bucket's last gradient was ready. */
+  readyMs: ms,
+  startMs: ms,
+  endMs: ms,
+  /** Time spent on this bucket between `startMs` and `endMs`, excluding preemptions. */
+  busyMs: z.number(),
+  /** When the compute thread requested the result. It then blocked for `waitedMs`. */
+  neededMs: ms,
+  waitedMs: z.number(),
+  /** On a GPU, the collectives into which the bucket was cut. */
+  launches: z.array(z.object({ elements: z.int().min(0), startMs: ms, endMs: ms })).optional(),
+  /** The peer that this rank waited for longest. */
+  latest: z.object({ rank: z.int().min(0), waitedMs: z.number() }).optional(),
+});
+export type ReducedBucket = z.output<typeof reducedBucket>;
+
+/** A profiled step: a backward pass and the next forward pass, which consumes its reduced gradients. */
+export const recordedStep = z.object({
+  /** One-based. */
+  step: z.int().min(1),
+  intervals: z.array(interval),
+  /** In the order of the timeline's buckets. */
+  buckets: z.array(reducedBucket),
+});
+export type RecordedStep = z.output<typeof recordedStep>;
+
+/** Recorded steps, with the plan and link constants needed to analyse them. */
+export const timeline = z.object({
+  rank: z.int().min(0),
+  worldSize: z.int().min(2),
+  ranksPerHost: z.int().min(1),
+  order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
+  chunkBytes: z.number(),
+  /** Calibrated at startup. */
+  constants: z.object({
+    alphaSeconds: z.number(),
+    betaSecondsPerByte: z.number(),
+    localBetaSecondsPerByte: z.number().optional(),
+    gammaSecondsPerByte: z.number(),
+    overheadSeconds: z.number(),
+    allReduceTimes: z
+      .array(z.object({ bytes: z.number(), seconds: z.number() }))
+      .min(1)
+      .readonly()
+      .optional(),
+  }) satisfies z.ZodType<LinkConstants>,
+  /** `layers[0]` is layer 1. */
+  layers: z.array(z.object({ name: z.string(), gradientBytes: z.number() })),
+  buckets: z.array(
+    z.object({
+      layer: z.int().min(1),
+      elements: z.int().min(0),
+      elementBytes: z.int().min(1).optional(),
+      phase: z.enum(phases).optional(),
+      collective: z.enum([...collectives, 'nccl']),
+      reason: z.string(),
+    }),
+  ),
+  /** In chronological order. */
+  steps: z.array(recordedStep),
+  /** See `advice` in the status of the network. */
+  advice: z.string().optional(),
+});
+export type Timeline = z.output<typeof timeline>;
+
+/** Omits the buckets of counts, which are all-reduced ahead of a step, and those that only a prologue runs. */
+export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
+  return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
+}
+
+/** From the beginning of the backward pass to the end of the next forward pass. */
+export function recordedSeconds({ intervals }: RecordedStep): number {
+  return (intervals.at(-1)?.endMs ?? 0) / 1000;
+}
+
+/**
+ * Replaces the estimated times of an update's operations by those of recorded steps. Operations with the same activity
+ * and layer share the mean of its time. Those that accumulate take as long as their like in the recorded passes.
+ */
+export function withMeasuredTimes(operations: readonly Operation[], steps: readonly RecordedStep[]): Operation[] {
+  const keyOf = ({ kind, layer }: Pick<Interval, 'kind' | 'layer'>) => `${kind} ${layer}`;
+  const work = operations.filter((operation) => 'seconds' in operation);
+  const between = work.findIndex(({ kind }) => kind === 'between');
+  const end = work.findIndex(({ kind }, at) => at > between && kind === 'backward');
+  const measured = Map.groupBy(
+    steps.flatMap(({ intervals }) => intervals),
+    keyOf,
+  );
+  const factors = new Map<string, number>();
+  for (const [key, like] of Map.groupBy(end < 0 ? work : work.slice(0, end), keyOf)) {
+    const totalMs = (measured.get(key) ?? []).reduce((sum, { startMs, endMs }) => sum + endMs - startMs, 0);
+    factors.set(key, totalMs / 1000 / steps.length / like.reduce((sum, { seconds }) => sum + seconds, 0));
+  }
+  return operations.map((each) =>
+    'seconds' in each ? { ...each, seconds: each.seconds * (factors.get(keyOf(each)) ?? 1) } : each,
+  );
+}
+
+export function isSharded({ buckets }: Timeline): boolean {
+  return buckets.some(({ phase }) => phase !== undefined);
+}
+
+/** Labels a bucket with its layers, e.g. `conv2d1`, `conv2d1 … dense2` or `all-gather of dense2`. */
+export function bucketLabel(timeline: Timeline, bucket: number): string {
+  const { buckets, layers } = timeline;
+  const { layer: first, phase } = buckets[bucket]!;
+  if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
+  // The gradients of a quantized step are divided between all-to-alls and reduce-scatters.
+  const sendsWeights = phase === 'all-gather';
+  const later = buckets.filter((other) => other.layer > first && (other.phase === 'all-gather') === sendsWeights);
+  const next = Math.min(layers.length + 1, ...later.map(({ layer }) => layer));
+  const nameOf = (layer: number) => layers[layer - 1]?.name || `layer ${layer}`;
+  const names = next - first <= 1 ? nameOf(first) : `${nameOf(first)} … ${nameOf(next - 1)}`;
+  return phase === undefined ? names : `${phase} of ${names}`;
+}

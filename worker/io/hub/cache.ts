@@ -1,0 +1,113 @@
+import { createHash, randomUUID } from 'node:crypto';
+import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { mkdir, symlink, writeFile } from 'node:fs/promises';
+import { homedir, tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { createByRename, createOnce, removeOlder, staleTemporaryMs } from '../create-once.ts';
+
+export type Env = Readonly<Record<string, string | undefined>>;
+
+export function huggingFaceHome(env: Env): string {
+  return env['HF_HOME'] || join(env['XDG_CACHE_HOME'] || join(env['HOME'] || homedir(), '.cache'), 'huggingface');
+}
+
+export interface HubFile {
+  name: string;
+  bytes: number;
+  /** The SHA-256 of a Git LFS file, or the Git object id of any other. */
+  oid: string;
+}
+
+/**
+ * One model in the cache of huggingface_hub (https://huggingface.co/docs/huggingface_hub/guides/manage-cache). If the
+ * cache is read-only, as in a worker pod, new files go to the temporary directory. Every entry appears by a rename, so
+ * concurrent and interrupted downloads are safe.
+ */
+export class HubCache {
+  /** The last one is writable. */
+  readonly #folders: readonly string[];
+
+  constructor(model: string, env: Env) {
+    const root = env['HF_HUB_CACHE'] || join(huggingFaceHome(env), 'hub');
+    const roots = isWritable(root) ? [root] : [root, join(env['TMPDIR'] || tmpdir(), 'huggingface', 'hub')];
+    this.#folders = roots.map((each) => join(each, `models--${model.replace('/', '--')}`));
+  }
+
+  /** The commit that a revision last resolved to. */
+  commitOf(revision: string): string | undefined {
+    if (this.#existing('snapshots', revision).length > 0) return revision;
+    return this.#existing('refs', revision)
+      .map((ref) => readFileSync(ref, 'utf8').trim())
+      .at(-1);
+  }
+
+  async setCommit(revision: string, commit: string): Promise<void> {
+    if (revision === commit || this.commitOf(revision) === commit) return;
+    await this.#create(join('refs', revision), (path) => writeFile(path, commit, { flush: true }));
+  }
+
+  list(commit: string): string[] {
+    return this.#existing('snapshots', commit).flatMap((snapshot) => readdirSync(snapshot));
+  }
+
+  find(commit: string, name: string): string | undefined {
+    return this.#existing('snapshots', commit, name)[0];
+  }
+
+  /** Returns the file's path. Does not read `content` if another commit has the same file. */
+  async add(commit: string, file: HubFile, content: AsyncIterable<Uint8Array>): Promise<string> {
+    const blob = join('blobs', file.oid);
+    const download = () => this.#create(blob, (path) => writeFile(path, verified(file, content), { flush: true }));
+    await mkdir(this.#writable('blobs'), { recursive: true });
+    // All ranks of a pod ask for the config and the tokenizer at once. Only one asks for the weights, and waiting for
+    // another job's download of those would show no progress.
+    if (!file.name.endsWith('.safetensors')) await createOnce(this.#writable(blob), Date.now, download);
+    else if (!existsSync(this.#writable(blob))) await download();
+    return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
+  }
+
+  #existing(...parts: string[]): string[] {
+    return this.#folders.map((folder) => join(folder, ...parts)).filter(existsSync);
+  }
+
+  #writable(name: string): string {
+    return join(this.#folders.at(-1) as string, name);
+  }
+
+  async #create(name: string, write: (path: string) => Promise<void>): Promise<string> {
+    const target = this.#writable(name);
+    const blobs = this.#writable('blobs');
+    for (const folder of [blobs, dirname(target)]) await mkdir(folder, { recursive: true });
+    removeOlder(blobs, /^hayate-.*\.incomplete$/, staleTemporaryMs, Date.now());
+    await createByRename(target, join(blobs, `hayate-${randomUUID()}.incomplete`), Date.now, write).catch((cause) => {
+      if (!['ENOSPC', 'EDQUOT'].includes((cause as NodeJS.ErrnoException).code ?? '')) throw cause;
+      throw new DataUnavailableError(`the disk of ${blobs} is full; set HF_HOME to a larger volume`, { cause });
+    });
+    return target;
+  }
+}
+
+async function* verified({ name, bytes, oid }: HubFile, content: AsyncIterable<Uint8Array>) {
+  const hash = oid.length === 64 ? createHash('sha256') : createHash('sha1').update(`blob ${bytes}\0`);
+  let received = 0;
+  for await (const chunk of content) {
+    received += chunk.length;
+    // The checksum is wrong then, and the rest might fill the disk.
+    if (received > bytes) break;
+    hash.update(chunk);
+    yield chunk;
+  }
+  if (received > bytes || hash.digest('hex') !== oid)
+    throw new DataUnavailableError(`the download of ${name} has a wrong checksum; check HF_ENDPOINT and any proxy`, {});
+}
+
+function isWritable(folder: string): boolean {
+  try {
+    mkdirSync(folder, { recursive: true });
+    accessSync(folder, constants.W_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}

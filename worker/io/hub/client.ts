@@ -1,0 +1,200 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { configVariable } from '@hayate/crds/worker-config.ts';
+import { z } from 'zod';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { nameOf, readAtMost } from '../http.ts';
+import { parseBoundedJson } from '../json.ts';
+import { HttpFile, HttpStatusError, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
+import { enforceDeadline } from '../storage/retry.ts';
+import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
+import { isCommit } from './revisions.ts';
+
+const apiTimeoutMs = 15_000;
+const rateLimitRetries = 4;
+/** The waits of a worker between its requests. A restart would cost it more. */
+const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
+/** Enough for the Hub's recommended limit of 100,000 files. */
+const maxResponseBytes = 32 << 20;
+/** Ids become file names in the cache. */
+const objectId = z.string().regex(/^[\w*]{40,64}$/);
+const modelInfo = z.object({ sha: objectId });
+const tree = z.array(
+  z.object({ path: z.string(), size: z.int().min(0), oid: objectId, lfs: z.object({ oid: objectId }).optional() }),
+);
+const datasetInfo = z.object({
+  sha: z.string().refine(isCommit),
+  siblings: z.array(z.object({ rfilename: z.string() })),
+});
+
+/** What differs between the kinds of repository. */
+const kinds = {
+  model: { urlPrefix: '', errorCode: 'badWeights' },
+  dataset: { urlPrefix: 'datasets/', errorCode: 'badBatch' },
+} as const;
+
+/**
+ * Reads one model or dataset through the Hub's HTTP API, with the environment variables of huggingface_hub. Throws
+ * DataUnavailableError if a retry may help or `HF_HUB_OFFLINE` is set, and otherwise ProgramError.
+ */
+export class HubClient {
+  readonly #kind: keyof typeof kinds;
+  /** `owner/name` */
+  readonly #name: string;
+  /** Has no trailing slash, and may have the user name and password of a mirror. */
+  readonly #url: string;
+  /** The URL without credentials, for messages. */
+  readonly #endpoint: string;
+  readonly #headers: { authorization?: string };
+  readonly #isOffline: boolean;
+  readonly #isWorker: boolean;
+
+  /** @throws ProgramError if `HF_ENDPOINT` or the token is invalid */
+  constructor(kind: keyof typeof kinds, name: string, env: Env) {
+    const { errorCode } = kinds[kind];
+    const url = URL.parse(env['HF_ENDPOINT'] || 'https://huggingface.co');
+    if (url === null || !/^https?:$/.test(url.protocol) || url.search + url.hash !== '')
+      throw new ProgramError(errorCode, 'HF_ENDPOINT is invalid; write https://HOST, and percent-encode a password');
+    const token = readToken(env, errorCode);
+    this.#kind = kind;
+    this.#name = name;
+    this.#url = url.href.replace(/\/$/, '');
+    this.#endpoint = nameOf(url).replace(/\/$/, '');
+    this.#headers = token === '' ? {} : { authorization: `Bearer ${token}` };
+    this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
+    this.#isWorker = configVariable in env;
+  }
+
+  /** A file of the repository. Reading it resumes after network errors. */
+  file(revision: string, path: string, warn: (message: string) => void): HttpFile {
+    const encoded = [revision, ...path.split('/')].map(encodeURIComponent).join('/');
+    return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
+  }
+
+  /** Resolves a revision of a dataset, and lists all its files. It retries, since no cache could answer instead. */
+  async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
+    const file = this.#open(this.#apiPath('revision', revision), warn);
+    try {
+      const body = await readAtMost(file.stream(), maxResponseBytes);
+      const { sha, siblings } = datasetInfo.parse(parseBoundedJson(String(body)));
+      return { commit: sha, names: siblings.map(({ rfilename }) => rfilename) };
+    } catch (cause) {
+      if (cause instanceof ProgramError || cause instanceof DataUnavailableError) throw cause;
+      throw new ProgramError('badBatch', `${file.name} is not a response of the Hub; check HF_ENDPOINT`, { cause });
+    }
+  }
+
+  /**
+   * Resolves a revision of a model, and lists the files in its root. It gives up quickly, so that the cache can answer.
+   * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together, and in a
+   * worker for that of a short outage
+   */
+  async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
+    const retries = waits ? rateLimitRetries : 0;
+    const waitsMs = waits && this.#isWorker && !this.#isOffline ? [...outageWaitsMs] : [];
+    const get = async <T>(route: string, at: string, schema: z.ZodType<T>): Promise<T> => {
+      try {
+        return await this.#get(route, at, schema, retries);
+      } catch (error) {
+        const waitMs = waitsMs.shift();
+        if (!(error instanceof DataUnavailableError) || waitMs === undefined) throw error;
+        console.error(`retrying in ${waitMs / 1000} s: ${error.message}`);
+        await sleep(waitMs);
+        return await get(route, at, schema);
+      }
+    };
+    const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).sha;
+    const entries = (await get('tree', commit, tree)).filter(({ path }) => !path.includes('/'));
+    return {
+      commit,
+      files: entries.map(({ path, size, oid, lfs }) => ({ name: path, bytes: size, oid: lfs?.oid ?? oid })),
+    };
+  }
+
+  /** Streams a file of a model. */
+  async *download(
+    commit: string,
+    name: string,
+    onBytes: (bytes: number) => void,
+    maxBytes = Infinity,
+  ): AsyncGenerator<Uint8Array> {
+    try {
+      for await (const chunk of this.file(commit, name, () => {}).stream(0, maxBytes)) {
+        yield chunk;
+        onBytes(chunk.length);
+      }
+    } catch (error) {
+      // The Hub lists the files of a gated model for everyone.
+      if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
+      throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
+    }
+  }
+
+  #apiPath(route: string, revision: string): string {
+    return `api/${this.#kind}s/${this.#name}/${route}/${encodeURIComponent(revision)}`;
+  }
+
+  #open(path: string, warn: (message: string) => void): HttpFile {
+    if (this.#isOffline) {
+      const advice = 'unset it, or copy the files to a volume or to S3';
+      throw new DataUnavailableError(
+        `cannot read the ${this.#kind} ${this.#name}: HF_HUB_OFFLINE is set; ${advice}`,
+        {},
+      );
+    }
+    return new HttpFile(new URL(`${this.#url}/${path}`), { headers: this.#headers, warn });
+  }
+
+  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, retries: number): Promise<T> {
+    const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}`);
+    let status: number | undefined;
+    let waitMs = 0;
+    try {
+      if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');
+      using requests = new TimedRequests(apiTimeoutMs);
+      const response = await requests.get(url, this.#headers);
+      status = response.status;
+      if (status === 200) {
+        const body = await enforceDeadline(readAtMost(response.body, maxResponseBytes), () => apiTimeoutMs);
+        const { data } = schema.safeParse(parseBoundedJson(String(body)));
+        if (data === undefined) throw new Error('its response is not that of the Hub');
+        return data;
+      }
+      if (status === 429 && retries > 0) waitMs = rateLimitMs(response) || apiTimeoutMs;
+      else if (isTransientStatus(status) || status === 407) throw new Error(`HTTP ${status}`);
+    } catch (cause) {
+      const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
+      const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
+      const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
+      throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause });
+    }
+    if (waitMs > 0) {
+      // A model is also opened outside of `data`, and the console reaches the terminal from every thread.
+      console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
+      await sleep(waitMs);
+      return await this.#get(route, revision, schema, retries - 1);
+    }
+    const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
+    throw this.#denied(`${problem}; check the name (a folder's path starts with / or ./)`);
+  }
+
+  get #limitAdvice(): string {
+    return `${this.#headers.authorization === undefined ? 'set HF_TOKEN' : 'use the HF_TOKEN of a paid account'} for a higher limit`;
+  }
+
+  #denied(problem: string): ProgramError {
+    const advice = this.#headers.authorization === undefined ? 'set HF_TOKEN' : 'check that HF_TOKEN may read it';
+    return new ProgramError('badWeights', `${this.#name} ${problem}, and ${advice}`);
+  }
+}
+
+/** Empty if there is none. */
+function readToken(env: Env, errorCode: ProgramError['code']): string {
+  const tokenFile = join(huggingFaceHome(env), 'token');
+  const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();
+  if (!/[^!-~]/.test(token)) return token;
+  const problem = 'the Hugging Face token has a line break, a space or another invalid character';
+  throw new ProgramError(errorCode, `${problem}; correct HF_TOKEN or ${tokenFile}`);
+}

@@ -1,0 +1,187 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { type Headers, type HttpResponse, httpGet, nameOf, type Redirect } from '../http.ts';
+import { RequestError } from '../network.ts';
+import { enforceDeadline } from './retry.ts';
+
+export interface RetryPolicy {
+  /** Consecutive requests without progress. */
+  attempts: number;
+  /** Delay before the first retry; it doubles with each one. */
+  backoffMs: number;
+  /** Longest wait for the response headers or for the next bytes. */
+  timeoutMs: number;
+  /** Source of the jitter, in [0, 1). */
+  random: () => number;
+}
+
+/** Math.random is seeded while a program runs, even when this module is loaded, and a retry must not advance it. */
+const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
+export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
+const maxRetryAfterMs = 30_000;
+
+interface HttpOptions {
+  headers?: Headers | undefined;
+  warn: (message: string) => void;
+  retry?: RetryPolicy;
+  /** That of an earlier response for the file. */
+  redirect?: Redirect | undefined;
+}
+
+export function isTransientStatus(status: number): boolean {
+  return status === 408 || status === 429 || status >= 500;
+}
+
+/** The Hugging Face Hub counts requests in windows of five minutes. */
+const maxRateLimitSeconds = 300;
+
+/** How long a response with status 429 asks to wait (draft-ietf-httpapi-ratelimit-headers), or else 0. */
+export function rateLimitMs({ status, headers }: HttpResponse): number {
+  if (status !== 429) return 0;
+  const seconds = /\br=0;\s*t=(\d+)/.exec(String(headers['ratelimit']))?.[1] ?? headers['retry-after'];
+  return 1000 * Math.min(maxRateLimitSeconds, Math.max(1, Number(seconds)) || 0);
+}
+
+/** HTTP requests that fail with ETIMEDOUT if their server sends nothing for `timeoutMs`. Disposal aborts them. */
+export class TimedRequests implements Disposable {
+  readonly #abort = new AbortController();
+  readonly #timeoutMs: () => number;
+
+  constructor(timeoutMs: number) {
+    this.#timeoutMs = () => timeoutMs;
+  }
+
+  /** See {@link httpGet}. */
+  async get(url: URL, headers: Headers, known?: Redirect): Promise<HttpResponse> {
+    const response = await enforceDeadline(httpGet(url, headers, this.#abort.signal, known), this.#timeoutMs);
+    const chunks = response.body[Symbol.asyncIterator]();
+    const next = () => enforceDeadline(chunks.next(), this.#timeoutMs);
+    return { ...response, body: { [Symbol.asyncIterator]: () => ({ next }) } };
+  }
+
+  [Symbol.dispose](): void {
+    this.#abort.abort();
+  }
+}
+
+/** A file that is read with range requests (RFC 9110, section 14). */
+export class HttpFile {
+  /** Omits credentials. */
+  readonly name: string;
+  readonly #url: URL;
+  readonly #options: HttpOptions;
+  #sizeBytes: number | undefined;
+  #etag: string | undefined;
+  #redirect: Redirect | undefined;
+
+  constructor(url: URL, options: HttpOptions) {
+    this.name = nameOf(url);
+    this.#url = url;
+    this.#options = options;
+    this.#redirect = options.redirect;
+  }
+
+  async size(): Promise<number> {
+    // Not HEAD, because a presigned URL is valid for one method only.
+    if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
+    if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
+    return this.#sizeBytes;
+  }
+
+  /** Only a strong ETag promises the same bytes, and only for one URL with its query (RFC 9110, section 8.8.3). */
+  async version(): Promise<string | undefined> {
+    if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
+    return this.#etag?.startsWith('"') ? [this.#url.search, this.#sizeBytes, this.#etag].join() : undefined;
+  }
+
+  /** After a network error, continues at the first byte that was not received. */
+  async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
+    const { attempts, backoffMs, timeoutMs, random } = this.#options.retry ?? defaultRetry;
+    let offset = start;
+    let failures = 0;
+    while (offset < Math.min(end, this.#sizeBytes ?? Infinity)) {
+      let retryAfterMs = 0;
+      try {
+        using requests = new TimedRequests(timeoutMs);
+        const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
+        const response = await this.#get(requests, headers);
+        retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers['retry-after']) || 0);
+        retryAfterMs = Math.max(retryAfterMs, rateLimitMs(response));
+        let position = this.#accept(response, offset);
+        if (response.status === 416) return;
+        // Reading a range to its end keeps the connection reusable.
+        for await (const value of response.body) {
+          if (position + value.length > (this.#sizeBytes ?? Infinity))
+            throw this.#invalid('the server sends more bytes than the file has');
+          const chunk = value.subarray(offset - position, end - position);
+          position += value.length;
+          offset += chunk.length;
+          if (chunk.length > 0) {
+            failures = 0;
+            yield chunk;
+          }
+          if (position > end) break;
+        }
+        if (offset >= Math.min(end, this.#sizeBytes ?? 0)) return;
+        throw new Error('the response ended early');
+      } catch (error) {
+        if (error instanceof ProgramError) throw error;
+        if (error instanceof RequestError) throw this.#invalid(error.message);
+        this.#redirect = undefined;
+        const reason = textOf(error);
+        if (++failures >= attempts)
+          throw new DataUnavailableError(
+            `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`,
+            { cause: error },
+          );
+        this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
+      }
+      // Jitter keeps the ranks from retrying in lockstep.
+      await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
+    }
+  }
+
+  /**
+   * The Hub limits the requests that it redirects to its CDN, so later ones go there directly. A signed URL may expire
+   * or be valid for one range only. If it is refused, the file's own URL gives a new one.
+   */
+  async #get(requests: TimedRequests, headers: Headers): Promise<HttpResponse> {
+    let response = this.#redirect && (await requests.get(this.#url, headers, this.#redirect));
+    if (response === undefined || response.status >= 400) response = await requests.get(this.#url, headers);
+    this.#redirect = response.redirect;
+    return response;
+  }
+
+  /** Returns the file offset of the response body. Only a ProgramError is permanent. */
+  #accept({ status, headers }: HttpResponse, offset: number): number {
+    if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
+    if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, status);
+    const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers['content-range'] ?? '') ?? [];
+    const length = headers['content-encoding'] === undefined ? headers['content-length'] : undefined;
+    const size = status === 200 ? length : total;
+    if (size !== undefined) {
+      if (!Number.isSafeInteger(Number(size))) throw this.#invalid('the server reports an invalid size');
+      this.#sizeBytes ??= Number(size);
+      if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
+    }
+    this.#etag ??= headers['etag'];
+    if (status === 206 && Number(first) !== offset) throw this.#invalid('the server sent the wrong range');
+    if (status === 200 && offset > 0)
+      this.#options.warn(`${this.#url.origin} ignores range requests, so every read starts at the beginning of a file`);
+    return Number(first);
+  }
+
+  #invalid(problem: string): ProgramError {
+    return new ProgramError('badBatch', `cannot read ${this.name}: ${problem}`);
+  }
+}
+
+/** The server has refused a file for good. */
+export class HttpStatusError extends ProgramError {
+  readonly status: number;
+  constructor(file: string, status: number) {
+    super('badBatch', `cannot read ${file}: HTTP ${status}; check the URL and headers`);
+    this.status = status;
+  }
+}

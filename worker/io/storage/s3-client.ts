@@ -1,0 +1,137 @@
+import type { Agent } from 'node:http';
+import type { S3, S3ClientConfig, S3ServiceException } from '@aws-sdk/client-s3';
+import type { NodeHttpHandler } from '@smithy/node-http-handler';
+import { agentFor, RequestError, settingsAdvice } from '../network.ts';
+import { enforceDeadline, withRetries } from './retry.ts';
+import type { StorageOptions } from './storage.ts';
+import { codeOf } from './storage-error.ts';
+
+/** One attempt of a request. */
+interface RequestAttempt {
+  s3: S3;
+  options: { abortSignal: AbortSignal };
+  /** Applies the deadline to a response, or to one chunk of its body. */
+  timed: <T>(step: Promise<T>) => Promise<T>;
+}
+
+/** Sends S3 requests with deadlines and retries, and gives their errors a `code`. */
+export class S3Requests {
+  readonly #options: StorageOptions;
+  readonly #config: S3ClientConfig;
+  #client: Promise<S3> | undefined;
+  #hadCredentials = false;
+
+  /** @param config overrides the SDK's standard variables and configuration files */
+  constructor(options: StorageOptions, config: S3ClientConfig) {
+    this.#options = options;
+    this.#config = config;
+  }
+
+  /** `request` must be idempotent. */
+  send<T>(location: string, request: (s3: S3, options: RequestAttempt['options']) => Promise<T>): Promise<T> {
+    return this.retry(location, ({ s3, options, timed }) => timed(request(s3, options)));
+  }
+
+  /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
+  async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
+    const { timeoutMs, onRetry } = this.#options;
+    const timed: RequestAttempt['timed'] = (step) => enforceDeadline(step, timeoutMs);
+    const attempt = async () => {
+      this.#client ??= createClient(this.#config);
+      const s3 = await this.#client;
+      const abort = new AbortController();
+      const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
+        abort.abort();
+        const failure = new S3Error(error, this.#hadCredentials);
+        // A client never reads a credentials file again, although a sidecar or the kubelet may have renewed it.
+        if (failure.mayHaveExpired) this.#client = undefined;
+        throw failure;
+      });
+      this.#hadCredentials = true;
+      return result;
+    };
+    return await withRetries(attempt, {
+      shouldRetry: (error, _, elapsedMs) => (error as S3Error).isTransient && elapsedMs < timeoutMs(),
+      onFirstRetry: ({ message }) => onRetry?.(`${location} is unavailable (${message}); retrying`),
+    });
+  }
+}
+
+/** The SDK is imported here, so that jobs without S3 do not pay for loading it. */
+async function createClient(overrides: S3ClientConfig): Promise<S3> {
+  const sdk = await import('@aws-sdk/client-s3');
+  const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
+  const config: S3ClientConfig & { ignoreCache: true } = {
+    // Otherwise all clients of a process get the first content of the credentials file.
+    ignoreCache: true,
+    // The SDK's retries end after a few seconds and do not cover a response body.
+    maxAttempts: 1,
+    requestHandler: await createHandler(),
+    followRegionRedirects: true,
+    // Self-hosted servers rarely have a DNS name for each bucket, and many reject the optional CRC headers.
+    forcePathStyle: Boolean(endpoint),
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+    ...overrides,
+  };
+  const region = await new sdk.S3(config).config.region().catch(() => 'us-east-1');
+  return new sdk.S3({ ...config, region });
+}
+
+/** Chooses the proxy for each request, because the SDK also calls STS and the endpoints of other regions. */
+async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
+  const library = await import('@smithy/node-http-handler');
+  const handlers = new Map<Agent, NodeHttpHandler>();
+  const timeouts = { connectionTimeout: 5000, socketTimeout: 20_000 };
+  return {
+    async handle(request, options) {
+      const { protocol, hostname, port } = request;
+      const agent = agentFor(new URL(`${protocol}//${hostname}:${port ?? ''}`));
+      const handler =
+        handlers.get(agent) ??
+        new library.NodeHttpHandler({ ...timeouts, [protocol === 'https:' ? 'httpsAgent' : 'httpAgent']: agent });
+      handlers.set(agent, handler);
+      return await handler.handle(request, options);
+    },
+  };
+}
+
+const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
+const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
+/** CompleteMultipartUpload may report a server error with status 200. The last two are errors of STS. */
+const transientNames = new Set([
+  'RequestTimeout',
+  'RequestTimeTooSkewed',
+  'InternalError',
+  'SlowDown',
+  'Throttling',
+  'IDPCommunicationErrorException',
+]);
+
+/** A failed S3 request. `code` is an errno code if one applies, and otherwise the S3 error code. */
+export class S3Error extends Error {
+  override readonly name = 'S3Error';
+  readonly code: string;
+  readonly isTransient: boolean;
+  readonly mayHaveExpired: boolean;
+
+  /** @param hadCredentials an earlier request succeeded, so missing credentials mean that a refresh failed */
+  constructor(cause: unknown, hadCredentials: boolean) {
+    const { name = '', message, $metadata, $fault } = cause as Partial<S3ServiceException>;
+    const status = $metadata?.httpStatusCode ?? 0;
+    // A missing credentials file must not look like a missing object.
+    const errno = codeOf(cause) === 'ENOENT' ? undefined : codeOf(cause);
+    const advice = settingsAdvice(cause);
+    const problem = status >= 300 ? `${name} (HTTP ${status})` : message || errno;
+    super(advice === undefined ? problem : `${problem}; ${advice}`, { cause });
+    const isMisconfigured = advice !== undefined || cause instanceof RequestError;
+    const isNetworkError =
+      !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
+    const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
+    // The response to HEAD has no body that could name the error.
+    this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
+    const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
+    this.isTransient = isNetworkError || isServerError || isRefreshError;
+    this.code = isMisconfigured ? 'NetworkSettings' : (errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name);
+  }
+}

@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict';
+import { parse } from 'yaml';
+import type { History } from '../../checkpoint/history.ts';
+import type { AdapterSource, PretrainedInfo } from '../../program/pretrained.ts';
+import { modelCard } from './model-card.ts';
+
+const commit = 'a'.repeat(40);
+const pretrained: PretrainedInfo = {
+  source: { name: 'Qwen/Qwen3-8B', commit },
+  config: { architectures: ['Qwen3ForCausalLM'] },
+  adapterConfig: { r: 8, lora_alpha: 16, lora_dropout: 0 },
+  weights: [],
+  files: {},
+};
+const sources = [
+  { path: '/home/private/my chats.jsonl' },
+  { path: 'private/relative.jsonl' },
+  'https://private.example/other.csv#private',
+  { path: 'openai/gsm8k', subset: 'main' },
+  { path: 'hf://datasets/trl-lib/Capybara/data/*.parquet' },
+  { path: 'https://private.example/private/rows.csv?signature=private' },
+];
+const history: History = {
+  job: 'sft',
+  program: 'causal-lm',
+  workers: 2,
+  globalBatchSize: 4,
+  time: '2026-01-01T00:00:00Z',
+  spans: [{ step: 30, steps: 1, loss: 0.25, seconds: 1, waitedSeconds: 0 }],
+  validations: [{ step: 30, metrics: { loss: 0.5 }, isBest: true }],
+  recipe: {
+    data: JSON.stringify(sources),
+    validationData: 's3://private/validation.jsonl',
+    chatTemplate: '../private/own.jinja',
+    prompts: `["Is hf_${'x'.repeat(34)} | mine?"]`,
+    addedTokens: '["/think"]',
+    learningRate: '0.003',
+  },
+};
+const metadataOf = (card: string) => parse(card.split('---\n')[1]!);
+
+describe('a model card', () => {
+  it('has the base model, the data, the settings and the final metrics', () => {
+    const card = modelCard(pretrained, history);
+    assert.deepEqual(metadataOf(card), {
+      library_name: 'peft',
+      pipeline_tag: 'text-generation',
+      base_model: 'Qwen/Qwen3-8B',
+      base_model_relation: 'adapter',
+      datasets: ['openai/gsm8k', 'trl-lib/Capybara'],
+      tags: ['hayate', 'lora'],
+    });
+    for (const part of [
+      commit,
+      'my chats.jsonl',
+      'rows.csv',
+      '"/think"',
+      '| learningRate | 0.003 |',
+      'after step 30 | 0.5',
+    ])
+      assert.ok(card.includes(part), `${part} is missing in ${card}`);
+  });
+
+  it('has no secret and no location', () => {
+    const source = { name: '/private/base', adapter: { name: 's3://private/sft' } as AdapterSource };
+    const card = modelCard({ ...pretrained, source }, history);
+    assert.doesNotMatch(card, /private|xxxx/);
+    assert.equal(metadataOf(card).base_model, undefined);
+  });
+
+  it("names the first stage's base for a model that is merged into that of a job", () => {
+    const source = { name: '/volume/models/default/full', job: 'full' };
+    const config = { ...pretrained.config, _hayate: { base: pretrained.source } };
+    const card = modelCard({ ...pretrained, source, config }, history);
+    assert.partialDeepStrictEqual(metadataOf(card), { library_name: 'transformers', base_model: 'Qwen/Qwen3-8B' });
+    assert.match(card, /the model of job full/);
+  });
+});

@@ -1,0 +1,134 @@
+import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { Redactor } from '@hayate/crds/redact.ts';
+import { z } from 'zod';
+import type { History } from '../../checkpoint/history.ts';
+import { formatInteger, formatMetric } from '../../format.ts';
+import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource } from '../../program/pretrained.ts';
+import { isCausal } from '../hugging-face/config.ts';
+
+/*
+ * An export is published as it is, so its card and its report name files without their folders, buckets or hosts.
+ * The card's metadata follows https://huggingface.co/docs/hub/model-cards.
+ */
+
+export const modelCardName = 'README.md';
+
+/** The last part of a path or URL. */
+function fileName(location: string): string {
+  const path = location.replace(/^(\w+:\/\/[^/]*)([^?#]*).*/s, '$2');
+  return path.split('/').findLast((part) => part !== '') ?? '';
+}
+
+const isHubModel = (name: string) => /^\w[\w.-]*\/\w[\w.-]*$/.test(name) && !/\.(jinja2?|j2)$/.test(name);
+
+const dataSource = z.looseObject({ path: z.string(), subset: z.string().optional(), split: z.string().optional() });
+type DataSource = z.output<typeof dataSource>;
+
+/** `data` is a location, or JSON. */
+function dataSources(setting: string): DataSource[] {
+  if (!/^[[{]/.test(setting)) return [{ path: setting }];
+  const given = [parseOptional(setting)].flat();
+  return given.flatMap((each) => (typeof each === 'string' ? { path: each } : (dataSource.safeParse(each).data ?? [])));
+}
+
+/** `owner/name`, if the source is a dataset on the Hub. */
+function hubDataset({ path, subset, split }: DataSource): string | undefined {
+  return (subset ?? split) === undefined ? /^hf:\/\/datasets\/([\w.-]+\/[\w.-]+)/.exec(path)?.[1] : path;
+}
+
+function publicSetting(name: string, value: string): string {
+  if (name === 'model' || name === 'chatTemplate') return isHubModel(value) ? value : fileName(value);
+  if (name !== 'data' && name !== 'validationData') return value;
+  const describe = (source: DataSource) => {
+    const { path, ...options } = source;
+    const shown = hubDataset(source) === undefined ? fileName(path) : path;
+    return Object.keys(options).length === 0 ? shown : `${shown} ${JSON.stringify(options)}`;
+  };
+  return dataSources(value).map(describe).join(', ');
+}
+
+function describeSource({ name, commit, job }: PretrainedSource): string {
+  if (job !== undefined) return `the model of job ${job}`;
+  return commit === undefined ? fileName(name) : `${name} at commit ${commit}`;
+}
+
+/** The models and the settings of a run by name, without secrets and locations. */
+export function publicRecipe(pretrained: PretrainedInfo | undefined, history: History | undefined) {
+  const { source, adapterConfig: adapter } = pretrained ?? {};
+  const rank = String(adapter?.['r']);
+  const alpha = String(adapter?.['lora_alpha']);
+  const dropout = String(adapter?.['lora_dropout']);
+  const settings = Object.entries(history?.recipe ?? {}).map(
+    ([name, value]) => [name, publicSetting(name, value)] as const,
+  );
+  return new Redactor(process.env).value<Record<string, string>>({
+    ...(source && { 'base model': describeSource(source) }),
+    ...(source?.adapter && { 'initial adapter': describeSource(source.adapter) }),
+    ...(adapter && { adapter: `LoRA of rank ${rank}, with alpha ${alpha} and dropout ${dropout}` }),
+    ...Object.fromEntries(settings),
+  });
+}
+
+/** The README.md of an export: its base model, data, settings and final metrics. */
+export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
+  const isAdapter = exportsAdapter(pretrained) && !merge;
+  const recipe = publicRecipe(pretrained, history);
+  const base = hubBaseOf(pretrained)?.name;
+  const metadata = {
+    library_name: isAdapter ? 'peft' : 'transformers',
+    pipeline_tag: pipelineTag(String(pretrained.config['architectures'])),
+    base_model: base,
+    base_model_relation: base && (isAdapter ? 'adapter' : 'finetune'),
+    datasets: hubDatasets(history?.recipe?.['data'] ?? ''),
+    tags: ['hayate', ...(pretrained.adapterConfig === undefined ? [] : ['lora'])],
+  };
+  // JSON values are valid YAML.
+  const frontMatter = Object.entries(metadata).flatMap(([key, value]) =>
+    value === undefined ? [] : [`${key}: ${JSON.stringify(value)}`],
+  );
+  const kind = isAdapter ? 'A LoRA adapter for' : 'A fine-tuned version of';
+  const origin = base ?? recipe['base model'] ?? 'a randomly initialized model';
+  const sections = [
+    ['---', ...frontMatter, '---'].join('\n'),
+    `# ${history?.job ?? 'Model'}`,
+    `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
+    ...resultSection(history),
+    '## Data and settings',
+    table(['setting', 'value'], Object.entries(recipe)),
+  ];
+  return `${sections.join('\n\n')}\n`;
+}
+
+function pipelineTag(className: string): string {
+  if (isCausal(className)) return 'text-generation';
+  if (className.endsWith('ImageClassification')) return 'image-classification';
+  return className.endsWith('Classification') ? 'text-classification' : 'fill-mask';
+}
+
+function hubDatasets(data: string): string[] | undefined {
+  const unique = [...new Set(dataSources(data).flatMap((source) => hubDataset(source) ?? []))];
+  return unique.length === 0 ? undefined : unique;
+}
+
+function durationText(history: History | undefined): string {
+  const steps = history?.spans.at(-1)?.step;
+  if (history === undefined || steps === undefined) return '';
+  return ` for ${formatInteger(steps)} steps with a batch size of ${formatInteger(history.globalBatchSize)}`;
+}
+
+function resultSection(history: History | undefined): string[] {
+  const loss = history?.spans.at(-1)?.loss;
+  const validation = history?.validations.at(-1);
+  const rows = Object.entries(validation?.metrics ?? {}).map(([name, value]) => [
+    `validation ${name} after step ${validation!.step}`,
+    formatMetric(name, value),
+  ]);
+  if (loss !== undefined) rows.push(['training loss', formatMetric('loss', loss)]);
+  return rows.length === 0 ? [] : ['## Results', table(['metric', 'value'], rows)];
+}
+
+function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
+  const cell = (text: string) => text.replaceAll(/[\\|<*_`[]/g, '\\$&').replaceAll(/\s+/g, ' ');
+  const lines = [header, header.map(() => '---'), ...rows];
+  return lines.map((line) => `| ${line.map(cell).join(' | ')} |`).join('\n');
+}

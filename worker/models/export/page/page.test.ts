@@ -1,0 +1,105 @@
+import assert from 'node:assert/strict';
+import type { History } from '../../../checkpoint/history.ts';
+import type { TrainedModel } from '../../files/layers-format.ts';
+import { reportPage } from './page.ts';
+
+const span = { step: 1, steps: 1, loss: 0.5, seconds: 0.1, waitedSeconds: 0.02 };
+const history: History = {
+  job: 'a<b>&"c"',
+  program: './own.ts',
+  workers: 4,
+  globalBatchSize: 8,
+  time: '2026-12-23T16:56:00.000Z',
+  spans: [span, { ...span, step: 2, loss: 0.25 }],
+  validations: [],
+  memory: { bytes: [1024, 4096, 2048], forward: 2, peakIn: '', stockPeakBytes: 10_240 },
+};
+
+const weight = (name: string, ...shape: number[]) => {
+  const data = new Float32Array(shape.reduce((product, size) => product * size, 1));
+  return [name, { name, shape, data }] as const;
+};
+const dense = (more: object = {}) => ({
+  class_name: 'Dense',
+  config: { activation: 'linear', use_bias: true, ...more },
+});
+const modelOf = (...layers: object[]): TrainedModel => ({
+  layers: {
+    topology: { class_name: 'Sequential', config: { layers } },
+    weights: ['a/kernel', 'a/bias'].map((name) => ({ name, layersName: name })),
+  },
+  tensors: new Map([weight('a/kernel', 784, 10), weight('a/bias', 10)]),
+});
+
+const titles = (html: string) => [...html.matchAll(/<h2>([^<]*)/g)].map(([, title]) => title);
+
+describe('the report page', () => {
+  it('has charts only for the data that is available', () => {
+    const model = modelOf(dense());
+    const loss = 'Loss';
+    const [speed, waiting, memory] = ['Samples per second', 'Exposed communication', 'Memory over one step'];
+    assert.deepEqual(titles(reportPage(model, history)), [loss, speed, waiting, memory]);
+    assert.deepEqual(titles(reportPage(model, { ...history, workers: 1, memory: undefined })), [loss, speed]);
+    assert.deepEqual(titles(reportPage(model, { ...history, spans: [] })), [memory]);
+    const validations = [1, 2].map((step) => ({ step, metrics: { loss: 1, accuracy: step / 2 }, isBest: true }));
+    const tested = reportPage(model, { ...history, validations });
+    assert.deepEqual(titles(tested), [loss, 'Accuracy on validation data', speed, waiting, memory]);
+    assert.match(tested, /<b>training<\/b><b class="second">validation<\/b>/);
+    assert.match(tested, /<h1>100\.0 % accuracy on validation data/);
+  });
+
+  it('shows a slow rate with three digits, and tokens, the learning rate and the gradient norm if it has them', () => {
+    const spans = [
+      { ...span, seconds: 20, learningRate: 0.0005 },
+      { ...span, step: 2, loss: 0.0578, seconds: 10, learningRate: 0.00025, gradientNorm: 1.234 },
+    ];
+    const summaries = (more: Partial<History>) => {
+      const html = reportPage(modelOf(dense()), { ...history, workers: 1, memory: undefined, spans, ...more });
+      return [...html.matchAll(/<h2>([^<]*).*?<output[^>]*>([^<]*)/gs)].map(([, title, text]) => `${title}: ${text}`);
+    };
+    assert.deepEqual(summaries({}), [
+      'Loss: from 0.5 to 0.0578',
+      'Learning rate: from 0.0005 to 0.00025',
+      'Gradient norm: 1.23',
+      'Samples per second: 0.533 on average',
+    ]);
+    const tokens = 'Tokens per second: 1,093 on average, with padding; 0.533 samples';
+    assert.equal(summaries({ tokensPerStep: 16_400 }).at(-1), tokens);
+  });
+
+  it('reports the best model and the reason for early stopping', () => {
+    const validations = [1, 2].map((step) => ({
+      step,
+      metrics: { loss: step, size_meanError: 3 },
+      isBest: step === 1,
+    }));
+    const html = reportPage(modelOf(dense()), { ...history, validations, stoppedEarly: 'it learnt nothing more' });
+    assert.match(html, /<p>Training stopped early: it learnt nothing more\. The best model is from step 1: loss 1, /);
+    assert.ok(titles(html).includes('Size mean error on validation data'));
+    const [only] = validations;
+    assert.doesNotMatch(reportPage(modelOf(dense()), { ...history, validations: [only as never] }), /The best model/);
+  });
+
+  it('escapes names and loads no external resources', () => {
+    const html = reportPage(modelOf(dense()), history);
+    assert.ok(html.includes('a&lt;b>&amp;&quot;c&quot;') && !html.includes('<b>&'));
+    assert.doesNotMatch(html, /https?:|src=|@import|url\(/);
+    assert.match(html, /2 steps of 8 samples in 200 ms, on 4 workers\. The network has 7,850 parameters\./);
+    assert.match(html, /stock TensorFlow\.js: 10\.0 KiB/);
+  });
+
+  it('counts a weight that two layers share once', () => {
+    const { layers, tensors } = modelOf(dense());
+    const weights = [...layers.weights, { name: 'a/kernel', layersName: 'a_1/kernel' }];
+    assert.match(reportPage({ layers: { ...layers, weights }, tensors }, history), /has 7,850 parameters/);
+  });
+
+  it('has a drawing canvas only if it supports every layer of the network', () => {
+    const hasField = (program: string, ...layers: object[]) =>
+      reportPage(modelOf(...layers), { ...history, program }).includes('<canvas');
+    assert.ok(hasField('mnist', { class_name: 'Flatten', config: {} }, dense()));
+    assert.ok(!hasField('./own.ts', dense()));
+    assert.ok(!hasField('mnist', dense({ activation: 'tanh' })));
+    assert.ok(!hasField('mnist', { class_name: 'LSTM', config: {} }, dense()));
+  });
+});

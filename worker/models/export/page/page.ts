@@ -1,0 +1,145 @@
+import { readFileSync } from 'node:fs';
+import type { History } from '../../../checkpoint/history.ts';
+import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
+import { elementsOf } from '../../../engine/tensor.ts';
+import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../../format.ts';
+import { exportsAdapter } from '../../../program/pretrained.ts';
+import type { TrainedModel } from '../../files/layers-format.ts';
+import { exportProblem } from '../hugging-face.ts';
+import { publicRecipe } from '../model-card.ts';
+import { chartHtml, dataScript, escapeHtml } from './chart.ts';
+import { type DigitLayer, digitNetwork } from './digit-network.ts';
+import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
+import { chartsOf, sumOver } from './run-charts.ts';
+import { stepFigure } from './step-figure.ts';
+
+/** Opened by default when the directory is served. */
+export const pageName = 'index.html';
+
+/** The report page of a run: one self-contained HTML file. */
+export function reportPage(model: TrainedModel, history: History): string {
+  const network = history.program === 'mnist' ? digitNetwork(model) : undefined;
+  const { predictions = {} } = history;
+  const read = (url: URL) => readFileSync(url, 'utf8');
+  const scripts = [
+    read(new URL('./read-charts.js', import.meta.url)),
+    ...(network === undefined ? [] : [read(new URL('./recognize-digits.js', import.meta.url))]),
+  ];
+  return `<!doctype html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta name="color-scheme" content="light dark">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'">
+<title>${escapeHtml(history.job)} – Hayate</title>
+<style>
+${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new URL('./predictions.css', import.meta.url)) : ''}</style>
+</head>
+<body>
+<main>
+<header>
+<p class="job">${escapeHtml(history.job)}</p>
+<h1>${escapeHtml(headline(history, network !== undefined))}</h1>
+<p>${escapeHtml(summary(history, model))}</p>
+${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
+${network === undefined ? '' : recognizer(network)}
+${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
+${chartsOf(history).map(chartHtml).join('\n')}
+</section>
+${timelineHtml(history)}${recipeHtml(history, model)}
+<footer>
+<p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
+${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
+</footer>
+</main>
+${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
+</body>
+</html>
+`;
+}
+
+function recipeHtml(history: History, { layers: { pretrained } }: TrainedModel): string {
+  const rows = Object.entries(publicRecipe(pretrained, history)).map(
+    ([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`,
+  );
+  return rows.length === 0
+    ? ''
+    : `<section class="recipe">\n<h2>Recipe</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
+}
+
+function filesHtml({ layers }: TrainedModel): string {
+  if (exportProblem(layers) !== undefined)
+    return '<code>model.json</code> for <code>tf.loadLayersModel</code>, and <code>model.safetensors</code>';
+  const library = exportsAdapter(layers.pretrained!) ? 'PEFT, or of transformers if it was merged' : 'transformers';
+  return `load it with <code>from_pretrained</code> of ${library}`;
+}
+
+function headline({ validations, spans }: History, isOfDigits: boolean): string {
+  const accuracy = validations.at(-1)?.metrics['accuracy'];
+  const dataset = isOfDigits ? 'validation digits' : 'validation data';
+  if (accuracy !== undefined) return `${formatPercent(accuracy)} accuracy on ${dataset}`;
+  const [before, after] = [validations[0], validations.at(-1)].map((each) =>
+    formatMetric('loss', each?.metrics['loss'] ?? 0),
+  );
+  if (validations[0]?.step === 0 && validations.length > 1) return `Validation loss from ${before} to ${after}`;
+  const steps = spans.at(-1)?.step;
+  if (steps === undefined) return 'A trained network';
+  return steps === 1 ? 'Trained for one step' : `Trained for ${formatInteger(steps)} steps`;
+}
+
+function summary({ spans, workers, resizes = [], globalBatchSize }: History, { layers, tensors }: TrainedModel) {
+  const names = new Set(layers.weights.map(({ name }) => name));
+  for (const { name, isReference } of layers.pretrained?.weights ?? []) if (isReference) names.delete(name);
+  const parameters = [...names].reduce((sum, name) => sum + elementsOf(tensors.get(name)?.shape ?? [0]), 0);
+  const network = `The network has ${formatInteger(parameters)} parameters.`;
+  const steps = sumOver(spans, () => 1);
+  if (steps === 0) return network;
+  const work = `${formatInteger(steps)} ${steps === 1 ? 'step' : 'steps'} of ${formatInteger(globalBatchSize)} samples`;
+  const time = formatSeconds(sumOver(spans, ({ seconds }) => seconds));
+  const changes = resizes.map(({ step, from, to }) => `from ${from} to ${to} after step ${formatInteger(step)}`);
+  const resized = changes.length === 0 ? '' : ` Their number changed ${changes.join(', ')}.`;
+  return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}.${resized} ${network}`;
+}
+
+/** Reports the best model and the reason for early stopping. */
+function validationHtml({ validations, stoppedEarly }: History): string {
+  const best = validations.findLast(({ isBest }) => isBest);
+  const isLast = best?.step === validations.at(-1)?.step;
+  const stopped = stoppedEarly === undefined ? '' : `Training stopped early: ${stoppedEarly}. `;
+  const better =
+    best === undefined || isLast
+      ? ''
+      : `The best model is from step ${formatInteger(best.step)}: ${formatMetrics(best.metrics)}.`;
+  return stopped + better === '' ? '' : `<p>${escapeHtml(stopped + better)}</p>\n`;
+}
+
+/** Renders the most recently recorded step. */
+function timelineHtml({ timeline }: History): string {
+  const step = timeline?.steps.at(-1);
+  if (timeline === undefined || step === undefined) return '';
+  return `<figure class="timeline">
+<figcaption><h2>Step ${formatInteger(step.step)}</h2><output>${formatSeconds(recordedSeconds(step))}, from the backward pass to the end of the next forward pass</output></figcaption>
+${stepFigure(timeline, step)}
+</figure>
+`;
+}
+
+function dateText(time: string): string {
+  const shown = { dateStyle: 'long', timeStyle: 'short', timeZone: 'UTC' } as const;
+  return `${new Date(time).toLocaleString('en-GB', shown)} UTC`;
+}
+
+function recognizer(network: readonly DigitLayer[]): string {
+  const digits = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
+  return `<section id="recognizer" class="empty">
+<div class="field"><canvas id="paper" width="560" height="560" role="img" aria-label="A field to draw a digit in"></canvas><p>Draw a digit here</p></div>
+<div class="answer">
+<p>The network classifies the digit that you draw.</p>
+<output id="answer" aria-live="polite">?</output>
+<ol id="digits" start="0" aria-label="Probability of each digit">${digits.join('')}</ol>
+<div class="under"><canvas id="seen" width="28" height="28" role="img" aria-label="The drawing as the network sees it"></canvas><span>what it sees</span><button id="clear" type="button">Clear</button></div>
+</div>
+${dataScript(network, 'network')}
+</section>`;
+}

@@ -1,0 +1,141 @@
+import type { History } from '../../checkpoint/history.ts';
+import type { TrainingState } from '../../checkpoint/state.ts';
+import type { SavedModel } from '../../graph/saved-model.ts';
+import { joinLocation } from '../../io/storage/location.ts';
+import { type Content, chunksOf, type Storage } from '../../io/storage/storage.ts';
+import { StorageError, storageError } from '../../io/storage/storage-error.ts';
+import { copiedFiles, exportsAdapter } from '../../program/pretrained.ts';
+import { layersFormat, type ModelFile, type TrainedModel } from '../files/layers-format.ts';
+import { dequantized } from '../files/quantized-weights.ts';
+import {
+  exportProblem,
+  type HuggingFaceOptions,
+  holdsBaseModel,
+  huggingFaceFormat,
+  isReplaced,
+} from './hugging-face.ts';
+import { pageName, reportPage } from './page/page.ts';
+import { indexName, type SafetensorsOptions, safetensorsFile } from './safetensors-format.ts';
+
+/** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
+export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
+
+/** A Hugging Face model stays in its format, which with LoRA does not repeat the frozen weights. */
+export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
+  return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
+}
+
+/** Combines the topology with the trained and frozen weights of `state`. */
+export function trainedModel(layers: SavedModel, state: TrainingState, history?: History): TrainedModel {
+  return {
+    layers,
+    tensors: new Map([...(state.frozen ?? []), ...state.tensors].map((tensor) => [tensor.name, tensor])),
+    frozen: new Set(state.frozen?.map(({ name }) => name)),
+    history,
+  };
+}
+
+export async function filesOf(
+  trained: TrainedModel,
+  format: ModelFormat,
+  options: HuggingFaceOptions = {},
+): Promise<ModelFile[]> {
+  const model = dequantized(trained);
+  // Fails before any file is replaced.
+  if (format === 'tfjs' || format === 'safetensors') await model.base?.open();
+  switch (format) {
+    case 'tfjs':
+      if ((options.dtype ?? 'float32') !== 'float32')
+        throw new StorageError(
+          'unusable',
+          `TensorFlow.js reads no ${options.dtype}; add --format safetensors, or omit --dtype`,
+        );
+      return await layersFormat(model);
+    case 'safetensors':
+      return [weightsFile(model, options)];
+    case 'huggingface':
+      return await huggingFaceFormat(model, options);
+    case 'page':
+      return model.history === undefined
+        ? []
+        : [{ name: pageName, content: [Buffer.from(reportPage(model, model.history))] }];
+  }
+}
+
+export interface WriteOptions extends HuggingFaceOptions {
+  /** Also removes the files of the other formats, which would hold an earlier model. */
+  removesOtherFormats?: boolean;
+  /** Receives the existing files that are about to be overwritten or removed. If it throws, nothing is changed. */
+  beforeReplacing?: (names: readonly string[]) => void;
+  /** Called before each file is written. */
+  onFile?: (name: string) => void;
+  /** Called while the files of weights are written, with the bytes of all of them. */
+  onProgress?: (bytes: number, totalBytes: number) => void;
+  /** The setting that selects the folder, for errors. */
+  setting?: string;
+}
+
+/**
+ * Exports a model, replacing any previous export. Each file is replaced atomically.
+ * @throws StorageError
+ */
+export async function writeModel(
+  folder: string,
+  model: TrainedModel,
+  formats: readonly ModelFormat[],
+  storage: Storage,
+  { removesOtherFormats = false, beforeReplacing, onFile, onProgress, setting, ...options }: WriteOptions = {},
+): Promise<void> {
+  const fail = (cause: unknown): never => {
+    throw storageError(folder, 'write the model', cause, setting);
+  };
+  const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
+  const written = new Set(files.map(({ name }) => name));
+  const keepsBase = holdsBaseModel(folder, model);
+  if (keepsBase && (options.merge || !exportsAdapter(model.layers.pretrained!)))
+    throw new StorageError('unusable', `${folder} holds the base model; choose another directory with --output`);
+  const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
+  const isStale = (name: string) =>
+    (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
+    (!keepsBase && replaces('huggingface') && isReplaced(name)) ||
+    (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
+  const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
+  if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
+  try {
+    await storage.abortWrites(folder).catch(() => {});
+    // The shards are replaced one by one, so the old index would combine two models if this is interrupted.
+    if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
+    const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
+    let doneBytes = 0;
+    for (const { name, content, bytes = 0 } of files) {
+      onFile?.(name);
+      const before = doneBytes;
+      const report = (count: number) => onProgress?.(before + count, totalBytes);
+      await storage.write(joinLocation(folder, name), bytes === 0 ? content : () => counted(content, report));
+      doneBytes += bytes;
+    }
+    for (const name of replaced)
+      if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
+  } catch (cause) {
+    fail(cause);
+  }
+}
+
+async function* counted(content: Content, report: (bytes: number) => void): AsyncGenerator<Uint8Array> {
+  let bytes = 0;
+  for await (const chunk of chunksOf(content)) {
+    yield chunk;
+    bytes += chunk.length;
+    report(bytes);
+  }
+}
+
+/** A model's weights as a safetensors file, without optimizer state. */
+export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?: SafetensorsOptions): ModelFile {
+  const weights = layers.weights
+    .flatMap(({ name }) => tensors.get(name) ?? [])
+    .map((tensor) => ({ ...tensor, isTrained: !frozen?.has(tensor.name) }));
+  const entries = Object.entries(layers.metadata ?? {}).map(([key, value]) => [key, JSON.stringify(value)] as const);
+  const metadata = { format: 'hayate', ...Object.fromEntries(entries) };
+  return safetensorsFile('model.safetensors', weights, metadata, options);
+}

@@ -1,0 +1,127 @@
+import { redactUrls } from '@hayate/crds/redact.ts';
+import { type WorkerReport, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
+import type { StateLayout } from '../../checkpoint/state-buffer.ts';
+import { callProgram, ProgramError } from '../../errors/program-error.ts';
+import type { SavedModel } from '../../graph/saved-model.ts';
+import type { TrainingProgram } from '../../program/define.ts';
+import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
+import { type SourceTensor } from './source-tensor.ts';
+
+/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if its function throws. */
+export function initialWeightsSource(
+  { initialWeights: source }: TrainingProgram,
+  parameters: unknown,
+  { pretrained }: Pick<SavedModel, 'pretrained'>,
+): string | undefined {
+  const given = callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
+  return given ?? pretrained?.source?.name;
+}
+
+/** The result of matching a file's weights to a model by name. */
+export interface WeightMatch {
+  /** The file's tensor for each matched weight. */
+  sources: ReadonlyMap<string, SourceTensor>;
+  matched: readonly string[];
+  /** Model weights that keep their random initialization. For a shape mismatch, both shapes follow the name. */
+  missing: readonly string[];
+  /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
+  missingFrozen: readonly string[];
+  /** Weights in the file that the model does not have. */
+  unused: readonly string[];
+  /** The subset of `matched` that the files of a Hugging Face model determine without any adapter. */
+  ofBaseModel?: readonly string[];
+  /** Names the source in messages, if it has a better name than its location. */
+  origin?: string;
+  /** Set if an architecture names the layers, and not the user. */
+  hasFixedNames?: true;
+}
+
+/**
+ * Matches the model's weights with those in `file` by name and shape, without reading values. Hayate, tf.layers and
+ * PyTorch names are accepted. Throws ProgramError if no weight matches.
+ */
+export function matchWeights(
+  layout: StateLayout,
+  weights: SavedModel['weights'],
+  file: readonly SourceTensor[],
+): WeightMatch {
+  const given = withRecurrentKernels(file);
+  const byName = new Map(given.map((tensor) => [tensor.name, tensor]));
+  const matched: string[] = [];
+  const missing: string[] = [];
+  const missingFrozen: string[] = [];
+  const used = new Set<string>();
+  const sources = new Map<string, SourceTensor>();
+  const { tensors, frozen = [] } = layout;
+  const shapes = new Map([...tensors, ...frozen].map(({ name, shape }) => [name, shape]));
+  const frozenNames = new Set(frozen.map(({ name }) => name));
+  for (const { name, layersName } of weights) {
+    const shape = shapes.get(name) ?? [];
+    const found = byName.get(name) ?? byName.get(layersName) ?? pytorchWeight(name, shape, byName);
+    if (found !== undefined) used.add(found.name);
+    if (found?.shape.join() === shape.join()) {
+      sources.set(name, { ...found, name });
+      matched.push(name);
+      continue;
+    }
+    const both = found && ` ([${shape.join(', ')}] here, [${found.shape.join(', ')}] in the file)`;
+    const label = name + (both ?? '');
+    missing.push(label);
+    if (frozenNames.has(name)) missingFrozen.push(label);
+  }
+  const unused = given.filter((tensor) => !used.has(tensor.name)).map(({ name }) => name);
+  const result = { sources, matched, missing, missingFrozen, unused };
+  if (matched.length === 0) {
+    const theirs = unused.length === 0 ? '' : `, the file ${listNames(unused)}; give your layers the names in the file`;
+    const message = `initialWeights has none of the model's weights: the model has ${listNames(missing)}${theirs}`;
+    throw new ProgramError('badWeights', message);
+  }
+  return result;
+}
+
+/** What the user is told about a match. */
+export interface MatchSummary {
+  messages: readonly string[];
+  isPoor: boolean;
+  /** The frozen weights that were not read, since they go from the base model straight to the device. */
+  referenced: readonly string[];
+}
+
+/** Whether the match is probably a mistake: most weights are missing, or a frozen weight is. */
+export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): boolean {
+  return matched.length < missing.length || missingFrozen.length > 0;
+}
+
+/** User-facing messages about the match. The first states how many weights were loaded from `source`. */
+export function matchMessages(fit: WeightMatch, source: string): string[] {
+  const { matched, missing, missingFrozen, unused, origin = source } = fit;
+  const total = matched.length + missing.length;
+  const learning = missing.filter((name) => !missingFrozen.includes(name));
+  const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
+  return [
+    `${isPoorMatch(fit) ? `${weightMismatchPrefix}only ` : ''}${share} weights of the model come from ${redactUrls(origin)}`,
+    ...(learning.length === 0 ? [] : [`randomly initialized: ${listNames(learning)}`]),
+    ...(missingFrozen.length === 0
+      ? []
+      : [
+          `randomly initialized and never trained, since their layers have trainable: false: ${listNames(missingFrozen)}`,
+        ]),
+    ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${listNames(unused)}`]),
+    ...(missing.length === 0 || unused.length === 0 || fit.hasFixedNames
+      ? []
+      : ['to load a layer from the file, give it the name that the file uses']),
+  ];
+}
+
+/** @param fraction of the bytes of `total` tensors, which has taken `elapsedMs` */
+export function loadingProgress(fraction: number, total: number, elapsedMs: number): WorkerReport['loading'] {
+  const remainingSeconds = Math.ceil(((1 / fraction - 1) * elapsedMs) / 1000);
+  return { tensors: Math.round(fraction * total), total, remainingSeconds };
+}
+
+const shownNames = 6;
+
+export function listNames(names: readonly string[]): string {
+  const more = names.length - shownNames;
+  return names.slice(0, shownNames).join(', ') + (more > 0 ? ` and ${more} more` : '');
+}

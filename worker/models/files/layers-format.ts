@@ -1,0 +1,73 @@
+import { createHash } from 'node:crypto';
+import { digestTensors } from '../../checkpoint/digest.ts';
+import type { History } from '../../checkpoint/history.ts';
+import type { BaseFile } from '../../checkpoint/identity.ts';
+import { byteChunks, totalBytes } from '../../checkpoint/state-buffer.ts';
+import type { SavedModel } from '../../graph/saved-model.ts';
+import { type Content } from '../../io/storage/storage.ts';
+import { type ModelTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
+
+/** A model to export: its topology and all weight values. */
+export interface TrainedModel {
+  layers: SavedModel;
+  /** Keyed by weight name. */
+  tensors: ReadonlyMap<string, ModelTensor>;
+  /** The names of the weights that training has not changed. */
+  frozen?: ReadonlySet<string>;
+  history?: History | undefined;
+  /** Set if some of those are read from the files of the base model. */
+  base?: BaseWeights | undefined;
+  /** Those of the base model, if the job has hashed them. */
+  baseFiles?: readonly BaseFile[] | undefined;
+}
+
+/** The frozen weights that a checkpoint refers to instead of storing them. */
+export interface BaseWeights {
+  /** A folder, an `s3://` URL or a name on the Hub. */
+  location: string;
+  /** The first that is read calls `open`. */
+  tensors: readonly StreamedTensor[];
+  /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */
+  open: () => Promise<StreamedTensor[]>;
+}
+
+export interface ModelFile {
+  name: string;
+  content: Content;
+  /** The size of a file of weights. */
+  bytes?: number;
+}
+
+function tensorContent(tensors: readonly ModelTensor[]): Content {
+  return async function* chunks() {
+    for (const tensor of tensors) for await (const values of valuesOf(tensor)) yield* byteChunks(values);
+  };
+}
+
+/**
+ * Serializes a model in the TensorFlow.js Layers format. The weights file has its digest in its name, so a model.json
+ * is never paired with another model's weights. `model.json` is listed last so that it is written last.
+ */
+export async function layersFormat({ layers, tensors }: TrainedModel): Promise<ModelFile[]> {
+  const weights = layers.weights.flatMap(({ name, layersName }) => {
+    const tensor = tensors.get(name);
+    return tensor === undefined ? [] : [{ layersName, ...tensor }];
+  });
+  const computed = (await digestTensors(weights.filter((tensor) => 'data' in tensor))).values();
+  const digests = weights.map((tensor) => ('data' in tensor ? computed.next().value : tensor.sha256));
+  const hash = createHash('sha256').update(digests.join());
+  const file = `weights-${hash.digest('hex').slice(0, 12)}.bin`;
+  const manifest = weights.map(({ layersName, shape }) => ({ name: layersName, shape, dtype: 'float32' }));
+  const json = {
+    format: 'layers-model',
+    generatedBy: 'Hayate',
+    convertedBy: null,
+    modelTopology: layers.topology,
+    userDefinedMetadata: layers.metadata,
+    weightsManifest: [{ paths: [file], weights: manifest }],
+  };
+  return [
+    { name: file, content: tensorContent(weights), bytes: totalBytes(weights) },
+    { name: 'model.json', content: [Buffer.from(JSON.stringify(json))] },
+  ];
+}

@@ -1,0 +1,91 @@
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath, pathToFileURL } from 'node:url';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { type Cells, type CsvEncoding, encodeFeatures, isEncoding } from '../../data/csv/encoding.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { LayersModel, Tensor, Tf } from '../../engine/tf.ts';
+import { textOf } from '../../errors/program-error.ts';
+import type { ModelMetadata } from '../../graph/saved-model.ts';
+import type { Preprocessing } from '../../program/pixels.ts';
+
+/** Cells by column. Not a `Record`, to which TypeScript does not assign an interface. */
+type RowOf<Row> = object & { [Column in keyof Row]: string | number | boolean | null | undefined };
+
+/** The result of {@link loadModel}. */
+export interface LoadedModel {
+  /**
+   * Returns the flattened output for each sample: logits, unless the model ends with an activation. A sample is the
+   * values of `x` in row-major order or, if `csvDataset` read the data, the cells of a row by column. A standardized
+   * target is scaled back. Throws TypeError for an invalid sample, or for several inputs or outputs.
+   */
+  predict: <Row extends RowOf<Row>>(samples: readonly (ArrayLike<number> | Row)[]) => number[][];
+  /** Class names by label. Empty if the training data has none. */
+  classes: readonly string[];
+  /** The `metadata` of the training data. */
+  metadata: Readonly<Record<string, unknown>>;
+  /** The normalization that each image input expects, by its name; `x` if there is only one. */
+  preprocessing: Readonly<Record<string, Preprocessing>>;
+  /** For anything that `predict` does not cover. */
+  model: LayersModel;
+  /** The TensorFlow.js that `model` belongs to. */
+  tf: Tf;
+}
+
+/**
+ * Loads a trained or exported model with what was saved of its training data, like Keras's `load_model`. It runs in
+ * plain JavaScript on the CPU, unless the process has registered a faster TensorFlow.js backend.
+ * @param directory has `model.json`
+ * @throws Error if it has not
+ * @example
+ * const { predict } = await loadModel('exported/houses');
+ * console.log(predict([{ area: 120, city: 'Lyon' }]));
+ */
+export async function loadModel(directory: string | URL): Promise<LoadedModel> {
+  const folder = directory instanceof URL ? fileURLToPath(directory) : path.resolve(directory);
+  const file = path.join(folder, 'model.json');
+  if (!existsSync(file))
+    throw new Error(`${folder} has no model.json; name a directory that hayate export --format tfjs has written`);
+  // Loaded lazily, because every data loader thread imports this package. The first registers the CPU backend.
+  await import('../../engine/data-tf.ts');
+  const { tf } = await import('../../engine/tf.ts');
+  await tf.ready();
+  const model = await tf.loadLayersModel(pathToFileURL(file).href);
+  const saved = (model.getUserDefinedMetadata() ?? {}) as ModelMetadata;
+  const { classes = [], dataset: metadata = {}, preprocessing = {} } = saved;
+  const csv = isEncoding(metadata['csv']) ? metadata['csv'] : undefined;
+  const { mean, std } = csv !== undefined && 'mean' in csv.target ? csv.target : { mean: 0, std: 1 };
+
+  const predict: LoadedModel['predict'] = (samples) => {
+    if (model.inputs.length > 1 || model.outputs.length > 1)
+      throw new TypeError('predict needs a model with one input and one output; pass tensors to model.predict');
+    if (!Array.isArray(samples)) throw new TypeError('predict takes a list of samples; write predict([sample])');
+    if (samples.length === 0) return [];
+    const { shape, dtype } = model.inputs[0]!;
+    const sampleShape = shape.slice(1) as number[];
+    const values = samples.flatMap((sample, at) => valuesOf(sample, at, elementsOf(sampleShape), csv));
+    const outputs = tf.tidy(() => {
+      const output = model.predict(tf.tensor(values, [samples.length, ...sampleShape], dtype)) as Tensor;
+      return tf.reshape(output, [samples.length, -1]).arraySync() as number[][];
+    });
+    return outputs.map((output) => output.map((value) => value * std + mean));
+  };
+  return { predict, classes, metadata, preprocessing, model, tf };
+}
+
+function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding | undefined): number[] {
+  try {
+    const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
+    if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
+    // The raw values of a row can have the length of the model's input, and would then skip the scaling.
+    if (csv !== undefined && (isList || !isObject(sample)))
+      throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
+    const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);
+    if (values.length !== size) throw new TypeError(`it has ${values.length} values, but the model needs ${size}`);
+    const at = values.findIndex((value) => !Number.isFinite(value));
+    if (at >= 0) throw new TypeError(`its value ${at} is ${textOf(values[at])}, which is not a finite number`);
+    return values;
+  } catch (cause) {
+    throw new TypeError(`cannot predict sample ${index}: ${(cause as Error).message}`, { cause });
+  }
+}

@@ -1,0 +1,58 @@
+import { rangeOf } from '../../checkpoint/shards.ts';
+import { mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
+import { dequantizeNf4, isStack, nf4BlockSize, nf4Runs, nf4Shape } from '../../engine/nf4.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { quantizedShapes } from '../../program/pretrained.ts';
+import type { WeightMatch } from './initial-weights.ts';
+import type { TrainedModel } from './layers-format.ts';
+import { type ModelTensor, readTensor, type SourceTensor, type StreamedTensor } from './source-tensor.ts';
+import { inParts, transposed } from './weight-edits.ts';
+
+/*
+ * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted while
+ * they are read.
+ */
+
+/**
+ * Calls `match` with the shapes of the matrices, and marks what it finds for them to be quantized.
+ * @param shapes see {@link quantizedShapes}
+ */
+export async function matchQuantized(
+  layout: StateLayout,
+  shapes: ReadonlyMap<string, readonly number[]>,
+  match: (layout: StateLayout) => WeightMatch | Promise<WeightMatch>,
+): Promise<WeightMatch> {
+  const found = await match(mapTensors(layout, (each) => ({ ...each, shape: shapes.get(each.name) ?? each.shape })));
+  const sources = [...found.sources].map(
+    ([name, each]) => [name, shapes.has(name) ? { ...each, isQuantized: true } : each] as const,
+  );
+  return { ...found, sources: new Map(sources) };
+}
+
+/** The weights that training has used, which differ from the pretrained ones by the error of quantization. */
+export function dequantized(model: TrainedModel): TrainedModel {
+  const shapes = quantizedShapes(model.layers.pretrained);
+  const tensors = [...model.tensors].map(([name, tensor]) => {
+    const shape = shapes.get(name);
+    return [name, shape ? { ...originOf(tensor), ...asFloats(tensor, shape) } : tensor] as const;
+  });
+  return { ...model, tensors: new Map(tensors) };
+}
+
+const originOf = ({ isOfBaseModel }: SourceTensor) => isOfBaseModel && { isOfBaseModel };
+
+function asFloats(source: ModelTensor, shape: readonly number[]): StreamedTensor {
+  if (isStack(shape)) return inNf4Order(source, shape);
+  const ordered = inNf4Order(source, shape.toReversed());
+  return { ...transposed(ordered), inPyTorchOrder: async () => ordered, ranges: () => [rangeOf({ shape })] };
+}
+
+/** A stack of experts may have gigabytes, so it is read in runs of blocks. */
+function inNf4Order(source: ModelTensor, shape: readonly number[]): StreamedTensor {
+  return inParts({ name: source.name, shape }, nf4BlockSize, async (values, first) => {
+    const packed = new Float32Array(elementsOf(nf4Shape([values.length])));
+    for (const run of nf4Runs(elementsOf(shape), first, first + values.length))
+      await readTensor(source, packed.subarray(run.from, run.from + run.length), run.to);
+    dequantizeNf4(packed, values);
+  });
+}

@@ -1,0 +1,270 @@
+import { fileURLToPath } from 'node:url';
+import { redactUrls } from '@hayate/crds/redact.ts';
+import { z } from 'zod';
+import { type ReadableFile, readBytes } from '../../checkpoint/file.ts';
+import { decodeLayout } from '../../checkpoint/format.ts';
+import { openFrozen } from '../../checkpoint/frozen.ts';
+import type { ElementRange } from '../../checkpoint/shards.ts';
+import { byteChunks, chunkBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { openTensors } from '../../checkpoint/tensor-file.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { fromBfloat16 } from '../../engine/xla/bfloat16.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { formatBytes } from '../../format.ts';
+import type { TensorSpec } from '../../graph/saved-model.ts';
+import { canonicalWeightNames } from '../../graph/weight-names.ts';
+import { parseBoundedJson } from '../../io/json.ts';
+import { resolveLocation } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
+import { baseOf, type OpenBase, streamed } from './read-model.ts';
+import type { StreamedTensor } from './source-tensor.ts';
+import { concatenate, isHttp, ModelFiles } from './weights-file.ts';
+
+const manifestEntry = z.object({
+  name: z.string(),
+  shape: z.array(z.int().min(0)),
+  dtype: z.enum(['float32', 'int32', 'bool', 'complex64']),
+  quantization: z
+    .object({ dtype: z.enum(['uint8', 'uint16', 'float16']), scale: z.number().default(1), min: z.number().default(0) })
+    .optional(),
+});
+
+/** For tensors that are not float32, only the size of an element matters. */
+const manifestTypes = {
+  float32: 'F32',
+  int32: 'F32',
+  bool: 'U8',
+  complex64: 'F64',
+  uint8: 'U8',
+  uint16: 'U16',
+  float16: 'F16',
+} as const;
+
+/** The parts of a TensorFlow.js model.json needed to read its weights. */
+const modelJson = z.object({
+  modelTopology: z.unknown(),
+  weightsManifest: z.array(
+    z.object({
+      paths: z.array(z.string()),
+      weights: z.array(manifestEntry),
+    }),
+  ),
+});
+
+/** The index of a sharded safetensors model, which maps each weight to its file. */
+const shardIndex = z.object({ weight_map: z.record(z.string(), z.string()) });
+
+/** The names of the files in a safetensors index, or undefined if `json` is not one. */
+export function shardNamesOf(json: unknown): string[] | undefined {
+  const index = shardIndex.safeParse(json).data;
+  return index && [...new Set(Object.values(index.weight_map))];
+}
+
+const safetensorsEntry = z.object({
+  dtype: z.string(),
+  shape: z.array(z.int().min(0)),
+  data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
+});
+
+/** Tensors of other types, such as integers, are ignored. */
+const floatType = z.enum(['F32', 'F64', 'F16', 'BF16']);
+/** The limit of the safetensors format. */
+const maxHeaderBytes = 100_000_000;
+const maxManifestBytes = 32 << 20;
+/** Every shard of an index may be a link to the same large header. */
+const maxTensors = 200_000;
+
+/**
+ * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
+ * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
+ * @param source a URL, or a path relative to `directory`
+ * @param openBase for a checkpoint that refers to its base model
+ * @throws ProgramError if the source cannot be read or parsed
+ */
+export async function readWeights(source: string, directory: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
+  let location = source;
+  try {
+    if (!isHttp(source))
+      location = source.startsWith('file:') ? fileURLToPath(source) : resolveLocation(directory, source);
+    const files = new ModelFiles(location);
+    if (!(isHttp(location) ? new URL(location).pathname : location).endsWith('.json'))
+      return withoutSlots(await openSafetensors(files, location, openBase));
+    const manifest = await files.open();
+    if (manifest.bytes > maxManifestBytes) throw new Error(`it is larger than ${formatBytes(maxManifestBytes)}`);
+    const json = parseBoundedJson((await readBytes(manifest)).toString('utf8'));
+    const names = shardNamesOf(json);
+    if (names === undefined) return await openLayersModel(files, json);
+    const shards = new Set(names.map((name) => files.sibling(name)));
+    return await readShards(shards, (shard) => openSafetensors(files, shard));
+  } catch (cause) {
+    throw weightsError(location, cause);
+  }
+}
+
+/** Concatenates the tensors of the shards. Throws ProgramError if there are too many. */
+export async function readShards(
+  shards: Iterable<string>,
+  open: (shard: string) => Promise<StreamedTensor[]>,
+): Promise<StreamedTensor[]> {
+  const tensors: StreamedTensor[] = [];
+  for (const shard of shards) {
+    for (const tensor of await open(shard)) tensors.push(tensor);
+    if (tensors.length > maxTensors)
+      throw new ProgramError('badWeights', `the shards have more than ${maxTensors} tensors`);
+  }
+  return tensors;
+}
+
+/** Unavailable storage stays a StorageError, because a restart may succeed. */
+export function weightsError(source: string, cause: unknown): Error {
+  if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
+  const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
+  return new ProgramError('badWeights', redactUrls(`initialWeights cannot be read from ${source}: ${why}`), { cause });
+}
+
+async function openLayersModel(files: ModelFiles, json: unknown): Promise<StreamedTensor[]> {
+  const { modelTopology, weightsManifest } = modelJson.parse(json);
+  const found: StreamedTensor[] = [];
+  for (const { paths, weights } of weightsManifest) {
+    const file = concatenate(await Array.fromAsync(paths, (name) => files.open(files.sibling(name))));
+    let offset = 0;
+    for (const { dtype, quantization, ...spec } of weights) {
+      const type = manifestTypes[quantization?.dtype ?? dtype];
+      const values = { type, offset, elements: elementsOf(spec.shape), quantization };
+      if (dtype === 'float32') found.push(tensorIn(file, spec, values));
+      offset += storedBytes(values);
+    }
+  }
+  const names = canonicalWeightNames(
+    modelTopology,
+    found.map(({ name }) => name),
+  );
+  return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
+}
+
+/** The float tensors of a safetensors file, and its header. Throws if it is malformed. */
+export async function parseSafetensors(file: ReadableFile): Promise<{ header: Buffer; tensors: StreamedTensor[] }> {
+  const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
+  if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
+    const advice =
+      'export a PyTorch model with safetensors.torch.save_file, or a Keras model with tensorflowjs_converter';
+    throw new Error(`it is truncated or not a safetensors file; ${advice}`);
+  }
+  const header = await readBytes(file, 0, headerEnd);
+  const { __metadata__: _, ...entries } = z
+    .record(z.string(), z.unknown())
+    .parse(parseBoundedJson(header.toString('utf8', 8)));
+  let declaredBytes = 0;
+  const tensors = Object.entries(entries).flatMap(([name, entry]) => {
+    const { dtype, shape, data_offsets: offsets } = safetensorsEntry.parse(entry);
+    const type = floatType.safeParse(dtype).data;
+    if (type === undefined) return [];
+    const values = { type, offset: headerEnd + offsets[0], elements: elementsOf(shape) };
+    if (storedBytes(values) !== offsets[1] - offsets[0])
+      throw new Error(`the size of ${name} does not match its shape`);
+    const tensor = tensorIn(file, { name, shape }, values);
+    declaredBytes += storedBytes(values);
+    if (declaredBytes > file.bytes - headerEnd) throw new Error('its tensors overlap');
+    return [tensor];
+  });
+  return { header, tensors };
+}
+
+async function openSafetensors(files: ModelFiles, location: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
+  const file = await files.open(location);
+  const { header, tensors } = await parseSafetensors(file);
+  const checkpoint = decodeLayout(header);
+  if (!checkpoint.ok) return tensors;
+  if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
+    throw new Error('its frozen weights or shards are in another file; use the output of hayate export');
+  const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
+  if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
+  const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
+  // A stranger's server must not make the job read a folder or a repository of its choice.
+  const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
+  return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
+}
+
+function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): StreamedTensor {
+  if (!(values.offset + storedBytes(values) <= file.bytes)) throw new Error(`it is truncated in tensor ${spec.name}`);
+  const chunks: StreamedTensor['chunks'] = (range) => floatChunks(file, values, range);
+  if (values.type === 'BF16')
+    chunks.readBfloat16 = async (target, first) => {
+      let offset = values.offset + 2 * first;
+      for (const bytes of byteChunks(target)) {
+        if ((await file.read(offset, bytes)) < bytes.length) throw new Error('it is truncated');
+        offset += bytes.length;
+      }
+    };
+  return { ...spec, chunks };
+}
+
+function messageOf(error: unknown): string {
+  const { message, cause } = error as Error;
+  return cause instanceof Error ? `${message}, ${cause.message}` : (message ?? String(error));
+}
+
+const storedArrays = {
+  F32: Float32Array,
+  F64: Float64Array,
+  F16: Float16Array,
+  BF16: Uint16Array,
+  U8: Uint8Array,
+  U16: Uint16Array,
+};
+
+/** The safetensors name of an element type. */
+type StoredType = keyof typeof storedArrays;
+
+interface StoredValues {
+  type: StoredType;
+  /** In bytes. */
+  offset: number;
+  elements: number;
+  /** A stored integer q stands for q × scale + min. */
+  quantization?: { scale: number; min: number } | undefined;
+}
+
+function storedBytes({ type, elements }: StoredValues): number {
+  return elements * storedArrays[type].BYTES_PER_ELEMENT;
+}
+
+/** 256 KiB, which stay in the cache between their conversion and their use. */
+const floatsPerChunk = 2 ** 16;
+/** V8 collects the whole heap after every few large allocations, which would take as long as reading the weights. */
+const spareBuffers: WeakRef<ArrayBuffer>[] = [];
+
+/** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */
+async function* floatChunks(
+  file: ReadableFile,
+  values: StoredValues,
+  range?: ElementRange,
+): AsyncGenerator<Float32Array> {
+  const { type, quantization } = values;
+  const { first = 0, end = values.elements } = range ?? {};
+  const offset = values.offset + storedBytes({ ...values, elements: first });
+  const elements = end - first;
+  const buffer = spareBuffers.pop()?.deref() ?? new ArrayBuffer(chunkBytes);
+  using _ = { [Symbol.dispose]: () => void spareBuffers.push(new WeakRef(buffer)) };
+  const capacity = chunkBytes / Math.max(4, storedArrays[type].BYTES_PER_ELEMENT);
+  const stored = new storedArrays[type](buffer, 0, Math.min(elements, capacity));
+  const floats = new Float32Array(Math.min(elements, floatsPerChunk));
+  for (let at = 0; at < elements; at += stored.length) {
+    const length = Math.min(stored.length, elements - at);
+    const bytes = new Uint8Array(stored.buffer, 0, length * stored.BYTES_PER_ELEMENT);
+    if ((await file.read(offset + at * stored.BYTES_PER_ELEMENT, bytes)) < bytes.length)
+      throw new Error('it is truncated');
+    for (let from = 0; from < length; from += floats.length) {
+      const part = stored.subarray(from, Math.min(length, from + floats.length));
+      if (type === 'BF16') fromBfloat16(part as Uint16Array, floats);
+      else floats.set(part);
+      if (quantization !== undefined) dequantize(floats, quantization.scale, quantization.min);
+      yield floats.subarray(0, part.length);
+    }
+  }
+}
+
+function dequantize(values: Float32Array, scale: number, min: number): void {
+  for (let i = 0; i < values.length; i++) values[i] = (values[i] as number) * scale + min;
+}

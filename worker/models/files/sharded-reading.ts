@@ -1,0 +1,149 @@
+import { distribute, type Peers, type Piece, pieceOf } from '../../checkpoint/pieces.ts';
+import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
+import { chunkBytes, floatsIn } from '../../checkpoint/state-buffer.ts';
+import { drainConcurrently, poolFor, type RunTask } from '../../checkpoint/tasks/pool.ts';
+import { isStack, nf4BlockSize, nf4Runs } from '../../engine/nf4.ts';
+import { elementsOf, type Floats } from '../../engine/tensor.ts';
+import type { HostTensor, Shard } from '../../graph/saved-model.ts';
+import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor.ts';
+
+/*
+ * The ranks divide the sharded initial weights by their place in the files, and not by who
+ * holds them. So each reads about its share of the bytes, in a few large requests, whatever the files' layout is.
+ * A rank has several reads in progress. Its own thread only reads; the pool converts and places.
+ * Values that are stored in bfloat16 stay so unless their target is float32 or NF4.
+ */
+
+/** A range of a tensor's stored values. Of a transposed tensor, it has whole stored rows, and whole blocks of NF4. */
+export interface Read extends ElementRange {
+  /** The weights that start from these values. */
+  sources: readonly SourceTensor[];
+}
+
+/** The reads of the rank that holds `shard`. Those of all shards cover each stored value once. */
+export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
+  const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
+  const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
+  const reads = groups.flatMap((group) => rangesOf(group, maxElements).map((range) => ({ ...range, sources: group })));
+  let planned = 0;
+  return reads.filter(({ first, end }) => {
+    const middle = planned + (end - first) / 2;
+    planned += end - first;
+    return first < end && Math.floor((middle * shard.count) / total) === shard.index;
+  });
+}
+
+const hasNf4Order = ({ transposed, shape }: SourceTensor) => transposed !== undefined || isStack(shape);
+
+function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly ElementRange[] {
+  const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
+  const elements = elementsOf(shape);
+  if (elements === 0) return [];
+  // The blocks of NF4 run along the rows of PyTorch, so they cross all rows of a matrix that is stored otherwise.
+  const quantized = group.filter(({ isQuantized }) => isQuantized);
+  if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
+  if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
+    // A checkpoint fetches the blocks of one read concurrently.
+    const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
+    return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
+  }
+  const row = transposed === undefined ? 1 : elements / transposed.outputs;
+  const unit = quantized.length > 0 ? nf4BlockSize * row : row;
+  const length = unit * Math.max(1, Math.floor(maxElements / unit));
+  return Array.from({ length: Math.ceil(elements / length) }, (_, at) => ({
+    first: at * length,
+    end: Math.min(elements, (at + 1) * length),
+  }));
+}
+
+/** Limits the buffers of the reads in progress, unless a single read needs more. */
+const maxBufferBytes = 512 << 20;
+
+export interface LoadOptions {
+  /** The tensors of this rank. */
+  targets: readonly HostTensor[];
+  peers?: Peers | undefined;
+  /**
+   * For a load that consists of many calls: its float32 size, which selects the number of threads, and the buffers of
+   * its earlier calls. V8 does not count shared memory, so new ones would pile up.
+   */
+  series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
+}
+
+/** Reads, converts and {@link distribute}s the values of `reads`. */
+export async function loadReads(
+  reads: readonly Read[],
+  { targets, peers, series }: LoadOptions,
+  onProgress?: (fraction: number) => void,
+): Promise<void> {
+  const byName = new Map(targets.map((tensor) => [tensor.name, tensor]));
+  const ownBytes = reads.reduce((sum, { first, end }) => sum + 4 * (end - first), 0);
+  const { totalBytes = ownBytes, buffers = [] } = series ?? {};
+  const { run, threads } = poolFor(totalBytes);
+  const place = (piece: Piece, target: HostTensor) => run({ kind: 'place', piece }, target);
+  const bufferBytes = 4 * reads.reduce((most, { first, end }) => Math.max(most, end - first), nf4BlockSize);
+  const count = Math.min(threads, Math.max(1, Math.floor(maxBufferBytes / (2 * bufferBytes))));
+  for (let at = 0; at < 2 * count; at++)
+    if ((buffers[at]?.byteLength ?? 0) < bufferBytes) buffers[at] = new SharedArrayBuffer(bufferBytes);
+  const unused = buffers.slice(0, 2 * count);
+  let done = 0;
+  await drainConcurrently(reads, count, async (queue) => {
+    const [stored, converted] = unused.splice(0, 2) as [SharedArrayBuffer, SharedArrayBuffer];
+    for (const read of queue) {
+      const { sources, first, end } = read;
+      const readBfloat16 = bfloat16ReaderOf(sources[0]!);
+      const buffered = floatsIn(stored, 0, end - first, readBfloat16 !== undefined);
+      const placed = placeOf(sources[0]!, byName.get(sources[0]!.name)!, read);
+      const values = sources.length === 1 && placed?.byteLength === buffered.byteLength ? placed : buffered;
+      await (values instanceof Uint16Array ? readBfloat16!(values, first) : readTensor(sources[0]!, values, first));
+      for (const source of sources) {
+        const target = byName.get(source.name)!;
+        const own = placeOf(source, target, read);
+        const output = own ?? floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isBfloat16(target));
+        const pieces =
+          values === placed
+            ? [pieceOf(source.name, values, { first })]
+            : await convert(source, values, first, output, run);
+        for (const piece of pieces) await distribute(piece, target, peers, own ? () => {} : place);
+      }
+      done++;
+      onProgress?.(done / reads.length);
+    }
+  });
+}
+
+const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
+
+/** The part of `target` that a range of stored values becomes, if it keeps its order and this rank holds all of it. */
+function placeOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
+  const held = rangeOf(target);
+  if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
+  return target.data.subarray(first - held.first, end - held.first);
+}
+
+/** The pieces that the stored `values` from `first` on become. They are views of `data`. */
+async function convert(
+  source: SourceTensor,
+  values: Floats,
+  first: number,
+  data: Floats,
+  run: RunTask,
+): Promise<Piece[]> {
+  const { name, shape, transposed, isQuantized } = source;
+  const output = { name, shape: [data.length], data };
+  if (isQuantized) {
+    const transposes = hasNf4Order(source) ? undefined : { rows: shape[0]! };
+    await run({ kind: 'convert', values, transposes, quantizes: true }, output);
+    const runs = nf4Runs(elementsOf(shape), first, first + values.length);
+    return runs.map(({ from, to, length }) => pieceOf(name, data.subarray(from, from + length), { first: to }));
+  }
+  const result = data.subarray(0, values.length);
+  if (!transposed) {
+    await run({ kind: 'convert', values }, output);
+    return [pieceOf(name, result, { first })];
+  }
+  const row = elementsOf(shape) / transposed.outputs;
+  const rows = values.length / row;
+  await run({ kind: 'convert', values, transposes: { rows, window: row / transposed.inputs } }, output);
+  return [pieceOf(name, result, { first: first / row, width: rows, stride: transposed.outputs })];
+}

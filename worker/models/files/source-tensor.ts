@@ -1,0 +1,89 @@
+import { type ElementRange, overlap } from '../../checkpoint/shards.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { StateTensor, TensorSpec } from '../../graph/saved-model.ts';
+
+/** Copies the bits of bfloat16 values from element `first` on. */
+export type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
+
+/** A tensor that stays in its file until it is read. */
+export interface StreamedTensor extends TensorSpec {
+  /** The values in row-major order, or a range of them. Each chunk is valid until the next one is requested. */
+  chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
+    /** Set if the file has these very values in bfloat16. It is here, so that it cannot outlast an edit of them. */
+    readBfloat16?: ReadBfloat16;
+  };
+  /** Set if the tensor is read in these units, of which a smaller range would read more than its own values. */
+  ranges?: (() => ElementRange[]) | undefined;
+  /** Known for the tensors of a checkpoint. */
+  sha256?: string;
+  /** Set if the tensor is computed from these values, which are cheaper to read. */
+  inPyTorchOrder?: () => Promise<ModelTensor>;
+  /** Set if reading it may download a model, so that one rank should read it for all. */
+  isOfBaseModel?: true;
+}
+
+export type ModelTensor = StateTensor | StreamedTensor;
+
+/** A tensor of a weights file, with the conversions that are applied to it while it is loaded. */
+export type SourceTensor = ModelTensor & {
+  /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
+  transposed?: { outputs: number; inputs: number };
+  /** The state holds this matrix in NF4. */
+  isQuantized?: boolean;
+  /** Equal for the weights that start from the same stored values, such as those of a model and its reference. */
+  storedAs?: string;
+  addend?: ModelTensor | undefined;
+  ranges?: StreamedTensor['ranges'];
+  isOfBaseModel?: true;
+};
+
+export function valuesOf(
+  tensor: ModelTensor,
+  range?: ElementRange,
+): Iterable<Float32Array> | AsyncIterable<Float32Array> {
+  return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
+}
+
+/** Undefined unless the stored values of a tensor are in bfloat16. */
+export function bfloat16ReaderOf(source: SourceTensor): ReadBfloat16 | undefined {
+  return 'data' in source || source.addend !== undefined ? undefined : source.chunks.readBfloat16;
+}
+
+/** Lets `whole`, which has the values of `parts` in sequence, be read in bfloat16 if all of them can. */
+export function withBfloat16Of(whole: StreamedTensor, parts: readonly StreamedTensor[]): StreamedTensor {
+  if (!parts.every(bfloat16ReaderOf)) return whole;
+  const readBfloat16: ReadBfloat16 = async (target, offset) => {
+    let start = -offset;
+    for (const { shape, chunks } of parts) {
+      const { first, end } = overlap(
+        { first: 0, end: target.length },
+        { first: start, end: start + elementsOf(shape) },
+      );
+      if (first < end) await chunks.readBfloat16!(target.subarray(first, end), first - start);
+      start += elementsOf(shape);
+    }
+  };
+  return { ...whole, chunks: Object.assign((range?: ElementRange) => whole.chunks(range), { readBfloat16 }) };
+}
+
+/** Reads the stored values of a tensor from `first` on into `target`, with one chunk of temporary memory. */
+export async function readTensor(source: SourceTensor, target: Float32Array, first = 0): Promise<void> {
+  if (target.length === 0) return;
+  const { addend } = source;
+  const range = { first, end: first + target.length };
+  let at = 0;
+  for await (const chunk of valuesOf(source, range)) {
+    target.set(chunk, at);
+    at += chunk.length;
+  }
+  if (addend === undefined) return;
+  at = 0;
+  for await (const chunk of valuesOf(addend, range)) for (const value of chunk) (target[at++] as number) += value;
+}
+
+/** Reads all stored values of a tensor into memory. */
+export async function loadTensor(tensor: ModelTensor): Promise<Float32Array> {
+  const values = new Float32Array(elementsOf(tensor.shape));
+  await readTensor(tensor, values);
+  return values;
+}

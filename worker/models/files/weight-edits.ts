@@ -1,0 +1,237 @@
+import { type ElementRange, overlap, wholeTensor } from '../../checkpoint/shards.ts';
+import { chunkBytes } from '../../checkpoint/state-buffer.ts';
+import { borrowShared, runOnValues } from '../../checkpoint/tasks/pool.ts';
+import type { LowRankUpdate } from '../../engine/host-kernels.ts';
+import { nf4BlockSize } from '../../engine/nf4.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { TensorSpec } from '../../graph/saved-model.ts';
+import { loadReads, planReads } from './sharded-reading.ts';
+import {
+  bfloat16ReaderOf,
+  loadTensor,
+  type ModelTensor,
+  readTensor,
+  type SourceTensor,
+  type StreamedTensor,
+  valuesOf,
+} from './source-tensor.ts';
+
+/*
+ * Changes to a weight that are applied while it is read, both to load a model and to export one. The weight itself is
+ * streamed, and any range of the result can be read alone. The arithmetic runs on the thread pool, so a reader uses
+ * several cores by reading several ranges at once.
+ */
+
+const wholeRange = ({ shape }: Pick<TensorSpec, 'shape'>): ElementRange => ({ first: 0, end: elementsOf(shape) });
+
+/** `scale · left · right`, for `[rows, rank]` and `[rank, columns]`. */
+export interface LowRank {
+  left: ModelTensor;
+  right: ModelTensor;
+  scale: number;
+}
+
+/**
+ * The update of each matrix in a weight. For a stack, `left` and `right` have an additional first axis.
+ * @param splits divides the rows of each matrix into this many
+ */
+export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank[] {
+  const leftShape = [left.shape.at(-2)! / splits, left.shape.at(-1)!];
+  const rightShape = right.shape.slice(-2);
+  const lefts = held(left);
+  const rights = held(right);
+  return Array.from({ length: elementsOf(left.shape) / elementsOf(leftShape) }, (_, at) => ({
+    left: partOf(lefts, at * elementsOf(leftShape), leftShape),
+    right: partOf(rights, Math.floor(at / splits) * elementsOf(rightShape), rightShape),
+    scale,
+  }));
+}
+
+export const shapeOfUpdate = ({ left, right }: LowRank) => [left.shape[0]!, right.shape[1]!] as const;
+
+/** Reads what a kernel needs for a range of whole rows. */
+export async function loadUpdate(
+  { left, right, scale }: LowRank,
+  { first, end }: ElementRange,
+): Promise<LowRankUpdate> {
+  const [rank, columns] = right.shape as [number, number];
+  const leftRows = partOf(left, (first / columns) * rank, [(end - first) / columns, rank]);
+  return { left: await loadTensor(leftRows), right: await loadTensor(right), rank, scale };
+}
+
+/** `weight + scale · left · right`, for a matrix or a stack of them. */
+export function withLowRankUpdate(
+  weight: ModelTensor,
+  left: ModelTensor,
+  right: ModelTensor,
+  scale: number,
+): StreamedTensor {
+  const matrices = lowRanksOf({ left, right, scale }).map((lowRank, at) => {
+    const shape = shapeOfUpdate(lowRank);
+    const matrix = partOf(weight, at * elementsOf(shape), shape);
+    return inParts(matrix, shape[1], async (values, first) => {
+      const update = await loadUpdate(lowRank, { first, end: first + values.length });
+      await readTensor(matrix, values, first);
+      await runOnValues({ kind: 'addLowRank', update }, values);
+    });
+  });
+  return concatenated(weight.name, weight.shape, matrices);
+}
+
+/** The values of a tensor from `start` on that fill `shape`. */
+export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
+  const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
+    yield* valuesOf(tensor, { first: start + first, end: start + end });
+  };
+  const readBfloat16 = bfloat16ReaderOf(tensor);
+  if (readBfloat16 !== undefined) chunks.readBfloat16 = (target, first) => readBfloat16(target, start + first);
+  return { name: tensor.name, shape, chunks };
+}
+
+/** The values of `parts` in sequence. */
+export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
+  async function* chunks(range: ElementRange = { first: 0, end: Infinity }) {
+    let start = 0;
+    for (const part of parts) {
+      const { first, end } = overlap(range, { first: start, end: start + elementsOf(part.shape) });
+      if (first < end) yield* part.chunks({ first: first - start, end: end - start });
+      start += elementsOf(part.shape);
+    }
+  }
+  return { name, shape, chunks };
+}
+
+/** Converts `[…window, rows, columns]` to `[columns, rows, …window]`, which is held in memory. */
+export function transposed(tensor: ModelTensor): StreamedTensor {
+  const [rows, columns] = tensor.shape.slice(-2) as [number, number];
+  const window = tensor.shape.slice(0, -2);
+  const shape = [columns, rows, ...window];
+  const axes = window.length === 0 ? { outputs: rows, inputs: columns } : { outputs: elementsOf(window), inputs: rows };
+  const source = { ...partOf(tensor, 0, shape), transposed: axes };
+  return converted(source, async () => source);
+}
+
+/** A weight after the transposition or quantization that its source asks for. It is held in memory. */
+export function converted({ name, shape }: TensorSpec, open: () => Promise<SourceTensor>): StreamedTensor {
+  return computed(name, shape, async () => {
+    const target = { name, shape, data: new Float32Array(elementsOf(shape)) };
+    await loadReads(planReads([await open()], wholeTensor), { targets: [target] });
+    return target.data;
+  });
+}
+
+/** `table.index_select(0, ids)`. */
+export function selectRows(table: ModelTensor, ids: readonly number[]): StreamedTensor {
+  const width = elementsOf(table.shape.slice(1));
+  return computed(`${table.name}[${ids.join()}]`, [ids.length, width], async () => {
+    const rows = new Float32Array(ids.length * width);
+    for (const [at, id] of ids.entries())
+      await readTensor(table, rows.subarray(at * width, (at + 1) * width), id * width);
+    return rows;
+  });
+}
+
+/** `table.index_copy(0, ids, rows)`. */
+export function withRows(table: ModelTensor, ids: readonly number[], rows: ModelTensor): StreamedTensor {
+  const width = elementsOf(table.shape.slice(1));
+  async function* chunks(range?: ElementRange) {
+    const values = await loadTensor(rows);
+    let start = range?.first ?? 0;
+    for await (const chunk of valuesOf(table, range)) {
+      const edited = chunk.slice();
+      const held = { first: start, end: start + chunk.length };
+      for (const [at, id] of ids.entries()) {
+        const { first, end } = overlap(held, { first: id * width, end: (id + 1) * width });
+        const from = first + (at - id) * width;
+        if (first < end) edited.set(values.subarray(from, from + end - first), first - start);
+      }
+      start = held.end;
+      yield edited;
+    }
+  }
+  return { name: table.name, shape: table.shape, chunks };
+}
+
+/** Grows a table to `count` rows. New rows are the mean of the old ones, as in `resize_token_embeddings`. */
+export function withMeanRows(table: ModelTensor, count: number): StreamedTensor {
+  const shape = table.shape.with(0, count);
+  const width = elementsOf(shape.slice(1));
+  const old = wholeRange(table);
+  let mean: Promise<Float32Array> | undefined;
+  async function* chunks(range: ElementRange = { first: 0, end: elementsOf(shape) }) {
+    if (range.first < old.end) yield* valuesOf(table, overlap(range, old));
+    const first = Math.max(range.first, old.end);
+    if (first >= range.end) return;
+    const row = await (mean ??= meanRow(table, width));
+    yield Float32Array.from({ length: range.end - first }, (_, at) => row[(first + at) % width]!);
+  }
+  return { name: table.name, shape, chunks };
+}
+
+async function meanRow(table: ModelTensor, width: number): Promise<Float32Array> {
+  const sums = new Float64Array(width);
+  let column = 0;
+  for await (const chunk of valuesOf(table)) {
+    for (let at = 0; at < chunk.length; at++, column = (column + 1) % width) sums[column]! += chunk[at]!;
+  }
+  return Float32Array.from(sums, (sum) => sum / table.shape[0]!);
+}
+
+/** The values that QLoRA computes with, for a weight in PyTorch's order, `[outputs, inputs]`. */
+export function roundedToNf4(weight: ModelTensor): StreamedTensor {
+  return inParts(weight, nf4BlockSize, async (values, first) => {
+    await readTensor(weight, values, first);
+    await runOnValues({ kind: 'roundToNf4' }, values);
+  });
+}
+
+/**
+ * A tensor that is computed in parts of at most a chunk, in shared memory.
+ * @param unit a part starts at a multiple of these elements, and ends at one or with the tensor
+ * @param fill computes the values from `first` on
+ */
+export function inParts(
+  { name, shape }: TensorSpec,
+  unit: number,
+  fill: (values: Float32Array, first: number) => Promise<void>,
+): StreamedTensor {
+  const partLength = unit * Math.max(1, Math.floor(chunkBytes / 4 / unit));
+  async function* chunks({ first, end } = wholeRange({ shape })) {
+    using borrowed = borrowShared(4 * partLength);
+    const unitsEnd = Math.min(elementsOf(shape), Math.ceil(end / unit) * unit);
+    for (let start = first - (first % unit); start < end; start += partLength) {
+      const values = new Float32Array(borrowed.buffer, 0, Math.min(partLength, unitsEnd - start));
+      await fill(values, start);
+      yield values.subarray(Math.max(0, first - start), end - start);
+    }
+  }
+  return { name, shape, chunks };
+}
+
+/** For many small reads of a checkpoint's tensor, each of which would otherwise read and verify whole blocks. */
+export function buffered(tensor: ModelTensor): ModelTensor {
+  if ('data' in tensor || tensor.ranges === undefined) return tensor;
+  const blocks = tensor.ranges().map(({ first, end }) => held(partOf(tensor, first, [end - first])));
+  return concatenated(tensor.name, tensor.shape, blocks);
+}
+
+const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
+
+/** The values are kept until the last of them is read, and then until they are garbage collected. */
+function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
+  let kept: Promise<Float32Array> | undefined;
+  let recent: WeakRef<Promise<Float32Array>> | undefined;
+  const start = () => {
+    kept = compute();
+    recent = new WeakRef(kept);
+    // A write that is retried computes them again.
+    kept.catch(() => (kept = recent = undefined));
+    return kept;
+  };
+  async function* chunks({ first, end } = wholeRange({ shape })) {
+    const values = kept ?? recent?.deref() ?? start();
+    if (end >= elementsOf(shape)) kept = undefined;
+    yield (await values).subarray(first, end);
+  }
+  return { name, shape, chunks };
+}

@@ -1,0 +1,116 @@
+import path from 'node:path';
+import { memoryFile, openFile, type ReadableFile } from '../../checkpoint/file.ts';
+import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { formatBytes } from '../../format.ts';
+import { nameOf } from '../../io/http.ts';
+import { checkRelative, confine } from '../../io/local-files.ts';
+import { RequestError } from '../../io/network.ts';
+import { defaultRetry, HttpFile, isTransientStatus, TimedRequests } from '../../io/storage/http-file.ts';
+import { isS3, joinLocation } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
+
+export function isHttp(location: string): boolean {
+  return /^https?:/i.test(location);
+}
+
+/** Files are held in memory only if their server ignores range requests. */
+const maxBufferedBytes = 1 << 30;
+
+/** The files of one model: a manifest, an index or a weights file, and those that it names. */
+export class ModelFiles {
+  readonly location: string;
+  readonly #timeoutMs: number;
+  readonly #buffered = { bytes: 0 };
+
+  /**
+   * @param location a path, an `s3://` URL or an HTTP URL
+   * @param timeoutMs longest wait for the headers or the next bytes of a response
+   */
+  constructor(location: string, { timeoutMs = defaultRetry.timeoutMs } = {}) {
+    this.location = location;
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /** Resolves a name in the manifest or index. Throws OutsideFolderError unless it is below the same folder. */
+  sibling(name: string): string {
+    checkRelative(name);
+    return isHttp(this.location) ? new URL(name, this.location).href : joinLocation(this.location, '..', name);
+  }
+
+  /** Opens `location` or a sibling for ranged reads. */
+  async open(location = this.location): Promise<ReadableFile> {
+    if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
+    // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
+    const target = isS3(location) ? location : confine(location, path.dirname(this.location));
+    const file = await openFile(target, defaultStorage);
+    if (file.ok) return file;
+    throw new Error(file.reason);
+  }
+}
+
+async function openHttp(url: string, timeoutMs: number, buffered: { bytes: number }): Promise<ReadableFile> {
+  const unavailable = (cause: Error): never => {
+    if ((cause instanceof ProgramError || cause instanceof RequestError) && !cause.retryable) throw cause;
+    const why = textOf(cause instanceof ProgramError ? (cause.cause ?? cause) : cause);
+    throw new StorageError(
+      'failed',
+      `${nameOf(new URL(url))} is unavailable: ${why}; check the URL and its server`,
+      cause,
+    );
+  };
+  using requests = new TimedRequests(timeoutMs);
+  // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
+  const { status, headers, body, redirect } = await requests
+    .get(new URL(url), { range: 'bytes=0-0' })
+    .catch(unavailable);
+  if (![200, 206, 429].includes(status)) {
+    const error = new Error(`the server responded with ${status}`);
+    throw isTransientStatus(status) ? unavailable(error) : error;
+  }
+  const check = (more: number) => {
+    if (buffered.bytes + more <= maxBufferedBytes) return;
+    const problem = `the server ignores range requests, and the files exceed ${formatBytes(maxBufferedBytes)}`;
+    throw new Error(`${problem}; use another server, S3 or a volume`);
+  };
+  if (status === 200) {
+    check(Number(headers['content-length'] ?? 0));
+    const content: Uint8Array[] = [];
+    const chunks = body[Symbol.asyncIterator]();
+    const read = () => chunks.next().catch(unavailable);
+    for (let next = await read(); !next.done; next = await read()) {
+      check(next.value.length);
+      buffered.bytes += next.value.length;
+      content.push(next.value);
+    }
+    return concatenate(content.map(memoryFile));
+  }
+  const retry = { ...defaultRetry, timeoutMs };
+  const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
+  // A server that limits the rate can be reached, so it is worth the wait.
+  const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
+  if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
+  const read = async (offset: number, target: Uint8Array) => {
+    let done = 0;
+    for await (const chunk of file.stream(offset, Math.min(bytes, offset + target.length))) {
+      target.set(chunk, done);
+      done += chunk.length;
+    }
+    return done;
+  };
+  return { bytes, read: (offset, target) => read(offset, target).catch(unavailable) };
+}
+
+export function concatenate(files: readonly ReadableFile[]): ReadableFile {
+  const read = async (offset: number, target: Uint8Array) => {
+    let start = 0;
+    let done = 0;
+    for (const file of files) {
+      const at = offset + done - start;
+      if (done < target.length && at >= 0 && at < file.bytes) done += await file.read(at, target.subarray(done));
+      start += file.bytes;
+    }
+    return done;
+  };
+  return { bytes: files.reduce((sum, { bytes }) => sum + bytes, 0), read };
+}

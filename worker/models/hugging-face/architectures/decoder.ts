@@ -1,0 +1,175 @@
+import { z } from 'zod';
+import { applyLayers, type MultiHeadAttentionOptions, type SymbolicTensor } from '../../../program/layers.ts';
+import { depth, only, positive, probability, size, type Task, width } from './architecture.ts';
+import { activation, type Module, type Modules } from './modules.ts';
+import { type RopeParameters, ropeParameters, rotaryOf } from './rope.ts';
+
+/** The settings of config.json that all decoders have, with the defaults of Llama. Add others with `extend`. */
+export const decoderConfig = z.object({
+  vocab_size: size.default(32_000),
+  hidden_size: width.default(4096),
+  intermediate_size: size.max(2 ** 17).default(11_008),
+  num_hidden_layers: depth.default(32),
+  num_attention_heads: width.default(32),
+  num_key_value_heads: width.nullish(),
+  head_dim: size.max(4096).optional(),
+  max_position_embeddings: size.default(2048),
+  hidden_act: activation.default('silu'),
+  rms_norm_eps: positive.default(1e-6),
+  attention_bias: z.boolean().default(false),
+  attention_dropout: probability.default(0),
+  tie_word_embeddings: z.boolean().default(false),
+  // transformers 5 merged rope_theta and rope_scaling into rope_parameters.
+  rope_parameters: ropeParameters.optional(),
+  rope_scaling: ropeParameters.optional(),
+  rope_theta: positive.default(10_000),
+  partial_rotary_factor: only(1),
+});
+
+/** The result of parsing config.json with {@link decoderConfig} or an extension of it. */
+export type DecoderConfig = z.output<typeof decoderConfig>;
+
+export const layerTypes = z
+  .array(z.enum(['full_attention', 'sliding_attention']))
+  .max(256)
+  .optional();
+
+/** For `refine` of a config with `layer_types`. */
+export const oneTypePerLayer = [
+  (config: { layer_types?: unknown[] | undefined; num_hidden_layers: number }) =>
+    config.layer_types === undefined || config.layer_types.length === config.num_hidden_layers,
+  { path: ['layer_types'] as string[], error: 'expected one for each of num_hidden_layers' },
+] as const;
+
+/** How a decoder differs from Llama. `path` is the name of a decoder layer, such as `model.layers.0`. */
+export interface DecoderOptions {
+  /** Follows the embedding. Default: nothing. */
+  afterEmbedding?: Module[];
+  /** Creates each normalization. Default: `nn.rmsNorm` with `rms_norm_eps`. */
+  norm?: (name: string) => Module;
+  /** A layer's first residual branch. Default: {@link selfAttention}, named `self_attn`. */
+  attention?: (path: string, layer: number) => Module;
+  /** Its second branch. Default: {@link gatedMlp}, named `mlp`. */
+  mlp?: (path: string, layer: number) => Module;
+  /** The names of the normalizations before and after each branch. Default: those of Llama, which has none after. */
+  normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
+  /** Follows a layer's branches. `start` has the model's input and its embeddings. Default: nothing. */
+  afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
+  /** Follows the output head. Default: nothing. */
+  afterHead?: Module[];
+}
+
+/**
+ * A causal language model: an embedding, layers with two residual branches each, a normalization and the output head.
+ * @returns the token ids, `[batchSize, length]`, and the logits, `[batchSize, length, vocab_size]`
+ * @throws ProgramError if the sequence length exceeds `max_position_embeddings`
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { norm: (name) => nn.layerNorm(name, 1e-5) });
+ */
+export function decoder(
+  nn: Modules,
+  config: DecoderConfig,
+  task: Task,
+  options: DecoderOptions = {},
+): { inputs: SymbolicTensor; outputs: SymbolicTensor } {
+  const {
+    afterEmbedding = [],
+    norm = (name) => nn.rmsNorm(name, { epsilon: config.rms_norm_eps }),
+    attention = (path) => selfAttention(nn, config, `${path}.self_attn`),
+    mlp = (path) => gatedMlp(nn, config, `${path}.mlp`),
+    normNames = { attention: ['input_layernorm'], mlp: ['post_attention_layernorm'] },
+    afterLayer,
+    afterHead = [],
+  } = options;
+  const shape = [task.sequenceLength(config.max_position_embeddings)];
+  const inputs = nn.tf.input({ name: 'input_ids', shape, dtype: 'int32' });
+  const embedding = nn.embedding(`${task.backbone}.embed_tokens`, config.vocab_size, config.hidden_size);
+
+  const embeddings = applyLayers(inputs, embedding, ...afterEmbedding);
+  let x = embeddings;
+  for (let layer = 0; layer < config.num_hidden_layers; layer++) {
+    const path = `${task.backbone}.layers.${layer}`;
+    const norms = (name: string | undefined) => (name === undefined ? [] : [norm(`${path}.${name}`)]);
+    const residual = (branch: Module, [before, after]: (string | undefined)[]) =>
+      nn.residual(x, ...norms(before), branch, ...norms(after));
+    x = residual(attention(path, layer), normNames.attention);
+    x = residual(mlp(path, layer), normNames.mlp);
+    if (afterLayer) x = applyLayers(x, afterLayer(path, layer, { tokenIds: inputs, embeddings }));
+  }
+  const head = config.tie_word_embeddings
+    ? nn.tiedHead('lm_head', embedding)
+    : nn.linear('lm_head', config.vocab_size, { useBias: false });
+  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.norm`), head, ...afterHead) };
+}
+
+/** How an attention differs from Llama's. */
+export interface SelfAttentionOptions
+  extends Pick<
+    MultiHeadAttentionOptions,
+    'useBias' | 'useOutputBias' | 'slidingWindow' | 'qkNorm' | 'scale' | 'outputGate' | 'temperature'
+  > {
+  /** The rotary embeddings, or false for none. Default: those of config.json. */
+  rope?: RopeParameters | false | undefined;
+  /** Whether `qkv_proj` takes the place of `q_proj`, `k_proj` and `v_proj`. Default: false. */
+  fused?: boolean;
+}
+
+/**
+ * Causal grouped-query attention with rotary embeddings, like `LlamaAttention`. It keeps packed documents apart.
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { attention: (path) => selfAttention(nn, config, `${path}.attn`, { rope: false }) });
+ */
+export function selfAttention(
+  nn: Modules,
+  config: DecoderConfig,
+  name: string,
+  { rope = ropeOfConfig(config), fused = false, ...options }: SelfAttentionOptions = {},
+): Module {
+  const { num_attention_heads: numHeads, head_dim: headDim = config.hidden_size / numHeads } = config;
+  const sizes = { headDim, maxLength: config.max_position_embeddings };
+  return (x) => {
+    const attention = nn.attention(name, {
+      projections: { ...(fused ? { qkv: 'qkv_proj' } : { q: 'q_proj', k: 'k_proj', v: 'v_proj' }), output: 'o_proj' },
+      numHeads,
+      numKeyValueHeads: config.num_key_value_heads ?? numHeads,
+      headDim,
+      causal: true,
+      scale: headDim ** -0.5,
+      ...(rope && { rotary: rotaryOf(rope, { ...sizes, length: x.shape[1]! }) }),
+      useBias: config.attention_bias,
+      dropout: config.attention_dropout,
+      ...options,
+    });
+    return applyLayers(x, attention);
+  };
+}
+
+/** Before transformers 5, some of the rotary parameters were settings of their own. */
+export function ropeOfConfig(config: DecoderConfig): RopeParameters {
+  const { rope_theta, partial_rotary_factor, rope_scaling, rope_parameters } = config;
+  const share = Number(partial_rotary_factor ?? 1);
+  return { rope_type: 'default', rope_theta, partial_rotary_factor: share, ...(rope_scaling ?? rope_parameters) };
+}
+
+/**
+ * Computes down_proj(hidden_act(gate_proj(x)) · up_proj(x)), like `LlamaMLP`. By default, it has no biases and
+ * `intermediate_size` hidden features.
+ * @example
+ * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
+ *   decoder(nn, config, task, { mlp: (path) => gatedMlp(nn, config, `${path}.mlp`, { useBias: true }) });
+ */
+export function gatedMlp(
+  nn: Modules,
+  config: DecoderConfig,
+  name: string,
+  { useBias = false, units = config.intermediate_size } = {},
+): Module {
+  const linear = (projection: string, outputs: number) => nn.linear(`${name}.${projection}`, outputs, { useBias });
+  return (x) => {
+    const gate = applyLayers(x, linear('gate_proj', units), nn.activation(config.hidden_act));
+    const up = applyLayers(x, linear('up_proj', units));
+    return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
+  };
+}

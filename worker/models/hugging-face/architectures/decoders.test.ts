@@ -1,0 +1,89 @@
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { openEngine } from '../../../engine/open.ts';
+import { defaultStorage } from '../../../io/storage/open-storage.ts';
+import { trainedModel, writeModel } from '../../export/write-model.ts';
+import {
+  addSmolLm3,
+  type Case,
+  fineTune,
+  fixture,
+  readSafetensors,
+  relativeError,
+  smolLm3,
+} from '../testing/fine-tune.ts';
+import { transformersPython } from '../testing/python.ts';
+
+const matrix = ['qwen3_5', 'qwen3_5_text', 'gemma3-vision', 'mistral3', 'phi3', 'smollm3'].flatMap((model) =>
+  [false, true].flatMap((packed) =>
+    [false, true].map((isLora): [string, Case] => [
+      `${model}, ${packed ? 'packed' : 'unpacked'}, ${isLora ? 'with LoRA' : 'in full'}`,
+      {
+        model: fixture(model),
+        packed,
+        // Five chunks of the delta rule, of which the last is padded.
+        length: model.startsWith('qwen3_5') ? 270 : 8,
+        ...(isLora ? { learningRate: 0.01, targetModules: 'all-linear' } : { learningRate: 0.002 }),
+      },
+    ]),
+  ),
+);
+
+// LoRA unties the head of these.
+const tied = { model: fixture('gemma3'), learningRate: 0.01, targetModules: ['embed_tokens', 'lm_head', 'q_proj'] };
+const saved = { model: fixture('gemma3-vision'), targetModules: ['q_proj'], modulesToSave: ['embed_tokens'] };
+matrix.push(
+  ['gemma3, with adapters on both tables', tied],
+  ['gemma3-vision, with a saved table', { ...tied, ...saved }],
+);
+
+describe('the guide to Hugging Face models', () => {
+  const guide = readFileSync(join(import.meta.dirname, '../../../../docs/guides/hugging-face.md'), 'utf8');
+
+  it('shows the tested SmolLM3, in under 40 lines', () => {
+    const example = readFileSync(smolLm3, 'utf8');
+    assert.ok(guide.includes(example));
+    assert.ok(example.split('\n').length < 40);
+  });
+
+  it("has no code with PEFT's merge, which ruins an adapter of a tied head", () => {
+    assert.doesNotMatch(guide, /\.merge_and_unload\(/);
+    assert.match(guide, /Merge\s+such\s+an\s+adapter\s+with\s+`hayate export --merge`/);
+  });
+});
+
+describe('decoders, and their exports in transformers and PEFT @long', function () {
+  this.timeout(1_800_000);
+  let folder: string;
+  const results: Record<'before' | 'losses' | 'after', Float32Array>[] = [];
+
+  before(async () => {
+    folder = mkdtempSync(join(tmpdir(), 'hayate-decoders-'));
+    await addSmolLm3();
+    const wasm = await openEngine('wasm');
+    for (const [at, [, given]] of matrix.entries()) {
+      const { training, trained, ...actual } = await fineTune(given, join(folder, `${at}`), wasm);
+      const model = trainedModel(training.model, trained);
+      await writeModel(join(folder, `${at}-merged`), model, ['huggingface'], defaultStorage, { merge: true });
+      results.push(actual);
+    }
+    const script = join(import.meta.dirname, '../testing/reference.py');
+    const cases = JSON.stringify(matrix.map(([, given]) => given));
+    execFileSync(transformersPython(), [script, 'compare_all', cases, folder], { stdio: 'pipe' });
+  });
+  after(() => rmSync(folder, { recursive: true }));
+
+  matrix.forEach(([title], at) => {
+    it(`${title}: logits and three AdamW steps match`, async () => {
+      const { exported, merged, ...expected } = await readSafetensors(join(folder, `${at}.safetensors`));
+      const errors = [
+        ...Object.entries(results[at]!).map(([key, values]) => relativeError(values, expected[key]?.data)),
+        ...[exported!, merged!].map(({ data }) => relativeError(data, expected['after']?.data)),
+      ];
+      assert.ok(Math.max(...errors) < 1e-4, errors.join());
+    });
+  });
+});

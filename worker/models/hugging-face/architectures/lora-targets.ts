@@ -1,0 +1,240 @@
+import { createContext, runInContext } from 'node:vm';
+import { z } from 'zod';
+import type { InitialAdapter } from '../../../program/pretrained.ts';
+
+export const loraConfig = z.strictObject({
+  /** PEFT's `r`. Default: 8. */
+  rank: z.int().min(1).optional(),
+  /** The update is scaled by `alpha / rank`. Default: `rank`. */
+  alpha: z.number().positive().optional(),
+  /** Dropout rate of the adapters' inputs. Default: 0. */
+  dropout: z.number().min(0).lt(1).optional(),
+  /**
+   * Linear modules, embeddings and experts, by name or by a suffix such as `q_proj`. `all-linear` includes the experts,
+   * but not their router. Default: the queries and values.
+   */
+  targetModules: z.union([z.literal('all-linear'), z.array(z.string()).min(1)]).optional(),
+  /** Modules that are trained in full, such as `embed_tokens` and `lm_head` for new tokens. Default: none. */
+  modulesToSave: z.array(z.string()).optional(),
+});
+export type LoraConfig = z.input<typeof loraConfig>;
+
+/** An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` has no adapter. */
+export type ModuleKind = 'linear' | 'attention' | 'embedding' | 'experts' | 'other';
+
+/** An update is scaled by `alpha / rank`. */
+export interface LoraSize {
+  rank: number;
+  alpha: number;
+}
+
+/** What LoRA does with a module's weights. */
+type Treatment = 'frozen' | 'adapted' | 'saved';
+
+const cannotBeSaved: readonly ModuleKind[] = ['attention', 'experts'];
+
+const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
+
+/** Whether `module` or a module around it ends with one of `suffixes`. */
+export const isWithin = (module: string, suffixes: readonly string[]) =>
+  suffixes.some((suffix) => `.${module}.`.includes(`.${suffix}.`));
+
+function isTarget(module: string, kind: ModuleKind, target: string): boolean {
+  if (kind === 'other') return false;
+  return target === 'all-linear' ? kind !== 'embedding' && module !== 'lm_head' : endsWith(module, target);
+}
+
+let sandbox: object | undefined;
+
+/**
+ * The index of the first regular expression that matches all of `name`, or -1. An adapter is untrusted, and a match can
+ * take exponential time.
+ */
+function firstMatch(patterns: readonly string[], name: string): number {
+  if (patterns.length === 0) return -1;
+  sandbox ??= createContext();
+  const search = "patterns.findIndex((pattern) => new RegExp('^(?:' + pattern + ')$').test(name))";
+  return runInContext(search, Object.assign(sandbox, { patterns, name }), { timeout: 10_000 });
+}
+
+/** PEFT's `check_target_module_exists`. */
+export function targetsModule(adapter: InitialAdapter, module: string, kind: ModuleKind = 'linear'): boolean {
+  const { targetModules = [], excludeModules, modulesToSave, layers } = adapter;
+  const isNamedBy = (names: string | string[]) =>
+    Array.isArray(names) ? names.some((name) => endsWith(module, name)) : firstMatch([names], module) === 0;
+  if (kind === 'other' || isNamedBy(excludeModules) || isWithin(module, modulesToSave)) return false;
+  if (targetModules === 'all-linear') return isTarget(module, kind, targetModules);
+  const isLimited = layers.length > 0 && Array.isArray(targetModules) && !targetModules.includes(module);
+  const layer = Number(/\.(\d+)\./.exec(module)?.[1]);
+  return isNamedBy(targetModules) && (!isLimited || layers.includes(layer));
+}
+
+export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter: string) =>
+  targetParameters.some((target) => endsWith(parameter, target));
+
+/**
+ * Applies `rank_pattern`, `alpha_pattern` and `use_rslora`.
+ * @param name a module, or a parameter of `target_parameters`. Default: one that no pattern matches
+ */
+export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
+  const valueIn = (values: Readonly<Record<string, number>>) => {
+    const patterns = Object.keys(values).map((pattern) => `(.*\\.)?(${pattern})`);
+    return name === undefined ? undefined : Object.values(values)[firstMatch(patterns, name)];
+  };
+  const rank = valueIn(adapter.rankPattern) ?? adapter.rank;
+  const alpha = valueIn(adapter.alphaPattern) ?? adapter.alpha;
+  return { rank, alpha: adapter.isRankStabilized ? alpha * Math.sqrt(rank) : alpha };
+}
+
+/** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
+export class LoraTargets {
+  readonly options: LoraSize & { dropout: number };
+  readonly #adapter: InitialAdapter | undefined;
+  readonly #targets: readonly string[];
+  readonly #stacks = new Map<string, boolean>();
+  /** Those that are adapted, as a module or as a parameter. */
+  readonly #routers = { modules: [] as string[], parameters: [] as string[] };
+  readonly #modulesToSave: readonly string[];
+  readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
+  readonly #refusals = new Set<string>();
+
+  constructor(config: LoraConfig | InitialAdapter, defaultTargets: readonly string[] = ['q_proj', 'v_proj']) {
+    const { rank = 8, alpha = rank, dropout = 0, targetModules = defaultTargets, modulesToSave = [] } = config;
+    const isInitial = 'targetParameters' in config;
+    this.#adapter = isInitial ? { ...config, targetModules: config.targetModules ?? [...defaultTargets] } : undefined;
+    this.#targets = [targetModules].flat();
+    this.options = { ...(isInitial ? sizeIn(config) : { rank, alpha }), dropout };
+    this.#modulesToSave = modulesToSave;
+  }
+
+  /** Whether `modulesToSave` names a module. */
+  isToBeSaved(module: string): boolean {
+    return this.#modulesToSave.some((suffix) => endsWith(module, suffix));
+  }
+
+  /** Call for each module that has weights. */
+  select(module: string, kind: ModuleKind): Treatment {
+    const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
+    const isAdapted = this.#isTarget(module, kind);
+    const unsaved = isAdapted ? 'adapted' : 'frozen';
+    const treatment = isSaved ? 'saved' : unsaved;
+    this.#modules.set(module, { kind, treatment });
+    return treatment;
+  }
+
+  /** The rank and the alpha of an adapted module or parameter. */
+  sizeOf(name: string): LoraSize {
+    const { rank, alpha } = this.options;
+    return this.#adapter === undefined ? { rank, alpha } : sizeIn(this.#adapter, name);
+  }
+
+  /**
+   * The module or the parameter by which a router is adapted, if it is. Only an initial adapter can have one for it.
+   * @param parameter such as `model.layers.0.mlp.gate.weight`
+   */
+  selectRouter(parameter: string): string | undefined {
+    if (this.#adapter === undefined) return undefined;
+    const module = parameter.replace(/\.\w+$/, '');
+    const isParameter = targetsParameter(this.#adapter, parameter);
+    if (!isParameter && !targetsModule(this.#adapter, module)) return undefined;
+    if (this.options.dropout > 0) this.refuse('the adapters of routers have no dropout; set lora.dropout to 0');
+    if (isParameter) this.#routers.parameters.push(parameter);
+    else this.#routers.modules.push(module);
+    return isParameter ? parameter : module;
+  }
+
+  /**
+   * Whether a stack of experts is adapted. As in PEFT, `gate_proj` and `up_proj` together stand for `gate_up_proj`.
+   * @param parameter such as `model.layers.0.mlp.experts.gate_up_proj`
+   */
+  selectExperts(parameter: string): boolean {
+    const parts = parameter.endsWith('.gate_up_proj') ? ['gate', 'up'] : [];
+    const partNames = parts.map((part) => parameter.replace(/gate_up_proj$/, `${part}_proj`));
+    const targeted = partNames.filter((name) => this.select(name, 'experts') === 'adapted');
+    const isAdapted = this.select(parameter, 'experts') === 'adapted' || targeted.length > 0;
+    if (targeted.length === 1)
+      this.refuse('the experts fuse gate_proj and up_proj; add the other to lora.targetModules');
+    if (isAdapted && this.options.dropout > 0)
+      this.refuse('PEFT has no dropout for the adapters of experts; remove lora.dropout, or do not target the experts');
+    this.#stacks.set(parameter, isAdapted);
+    return isAdapted;
+  }
+
+  /** PEFT's `target_modules` and `target_parameters`. */
+  get adapted(): { modules: string[]; parameters: string[] } {
+    return {
+      modules: [...this.modulesThatAre('adapted'), ...this.#routers.modules],
+      parameters: [...this.#adaptedStacks, ...this.#routers.parameters],
+    };
+  }
+
+  get #adaptedStacks(): string[] {
+    return [...this.#stacks].flatMap(([parameter, isAdapted]) => (isAdapted ? [parameter] : []));
+  }
+
+  /** Stacks of experts are not modules. */
+  modulesThatAre(treatment: Treatment): string[] {
+    return [...this.#modules].flatMap(([module, each]) =>
+      each.treatment === treatment && each.kind !== 'experts' ? [module] : [],
+    );
+  }
+
+  refuse(problem: string): void {
+    this.#refusals.add(problem);
+  }
+
+  /** For the targets of an initial adapter, once the model is built: the settings of `given` that contradict them. */
+  contradictions(given: LoraConfig): string[] {
+    const selectedBy = (config: LoraConfig, treatment: Treatment) => {
+      const targets = new LoraTargets(config);
+      for (const [module, { kind }] of this.#modules) targets.select(module, kind);
+      for (const parameter of this.#stacks.keys()) targets.selectExperts(parameter);
+      return [...targets.modulesThatAre(treatment), ...(treatment === 'adapted' ? targets.#adaptedStacks : [])];
+    };
+    const shortNames = (modules: string[]) =>
+      [...new Set(modules.map((module) => module.replace(/^.*\./, '')))].join(', ');
+    const { rank, alpha, targetModules, modulesToSave } = given;
+    const saved = this.modulesThatAre('saved');
+    const adapted = [...this.modulesThatAre('adapted'), ...this.#adaptedStacks];
+    const differences = {
+      rank: rank !== undefined && rank !== this.options.rank && this.options.rank,
+      alpha: alpha !== undefined && alpha !== this.options.alpha && this.options.alpha,
+      targetModules:
+        targetModules !== undefined &&
+        selectedBy({ targetModules, modulesToSave: saved }, 'adapted').join() !== adapted.join() &&
+        `[${shortNames(adapted)}]`,
+      modulesToSave:
+        modulesToSave !== undefined &&
+        selectedBy({ modulesToSave }, 'saved').join() !== saved.join() &&
+        `[${shortNames(saved)}]`,
+    };
+    const advice = 'omit it to continue the adapter, or remove lora to merge it and train all weights';
+    const problems = Object.entries(differences)
+      .filter(([, own]) => own !== false)
+      .map(([setting, own]) => `lora.${setting} contradicts the adapter, which has ${own}; ${advice}`);
+    return [...problems, ...this.#refusals];
+  }
+
+  /** Unlike PEFT, reports a name without a match even if others have one. */
+  problems(): string[] {
+    const namesExcept = (...excluded: ModuleKind[]) => {
+      const modules = [...this.#modules].filter(([, { kind }]) => !excluded.includes(kind));
+      return [...new Set(modules.map(([module]) => module.replace(/^.*\.\d+\./, '')))].join(', ');
+    };
+    if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
+    return [
+      ...this.#targets
+        .filter((target) => ![...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target)))
+        .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
+      ...this.#modulesToSave
+        .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))
+        .map((suffix) => `modulesToSave has ${suffix}, but only these can be saved: ${namesExcept(...cannotBeSaved)}`),
+      ...this.#refusals,
+    ];
+  }
+
+  #isTarget(name: string, kind: ModuleKind): boolean {
+    if (this.#adapter === undefined) return this.#targets.some((target) => isTarget(name, kind, target));
+    return kind === 'experts' ? targetsParameter(this.#adapter, name) : targetsModule(this.#adapter, name, kind);
+  }
+}

@@ -1,0 +1,411 @@
+import { isDeepStrictEqual } from 'node:util';
+import { z } from 'zod';
+import type { Tf } from '../../../engine/tf.ts';
+import {
+  applyLayers,
+  type CausalAttentionOptions,
+  causalAttention,
+  classToken,
+  type GatedDeltaRuleOptions,
+  gatedDeltaRule,
+  type Layer,
+  loraDense,
+  loraEmbedding,
+  type MultiHeadAttentionOptions,
+  multiHeadAttention,
+  positionEmbedding,
+  type RmsNormalizationOptions,
+  type RoutedExpertsOptions,
+  type RoutingOptions,
+  rmsNormalization,
+  routedExperts,
+  type SymbolicTensor,
+  scale,
+  tiedOutputHead,
+  trainableTokensEmbedding,
+  trainableTokensHead,
+} from '../../../program/layers.ts';
+import type { WeightMapping } from '../../../program/pretrained.ts';
+import type { LoraSize, LoraTargets, ModuleKind } from './lora-targets.ts';
+
+const activations = {
+  gelu: 'gelu',
+  gelu_new: 'gelu_new',
+  gelu_pytorch_tanh: 'gelu_new',
+  relu: 'relu',
+  silu: 'swish',
+  swish: 'swish',
+  tanh: 'tanh',
+} as const;
+/** The `hidden_act` of config.json. */
+export type Activation = keyof typeof activations;
+export const activation = z.enum(Object.keys(activations) as Activation[]);
+
+/** Options of a linear module. */
+interface LinearOptions {
+  /** Default: true. */
+  useBias?: boolean;
+  /** Whether the weight is stored as `[inputs, outputs]`, as in GPT-2's `Conv1D`. Default: false. */
+  isConv1D?: boolean;
+}
+
+/** Options of an attention module. */
+interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
+  /** Features of each head. */
+  headDim: number;
+  /** Dropout rate of the attention weights. */
+  dropout: number;
+  /** The submodule of each projection. */
+  projections: Record<'q' | 'k' | 'v' | 'output', string> | Record<'qkv' | 'output', string>;
+}
+
+/** Options of the experts of a layer. */
+export interface ExpertsOptions
+  extends RoutingOptions,
+    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'loadBalancingWeight'> {
+  /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
+  router: string;
+  /** The router's matrix within that module. Default: `weight`. */
+  routerKey?: string;
+  /** Of the experts' gates, by its name in config.json. */
+  activation: Activation;
+}
+
+type ExpertsTarget = NonNullable<RoutedExpertsOptions['lora']>['targets'][number];
+
+interface ModuleOptions {
+  initializerRange: number;
+  lora: LoraTargets | undefined;
+  /** The targets of an adapter that is merged into the weights. */
+  mergedLora?: LoraTargets | undefined;
+  /** With LoRA, the tokens whose rows of the embedding and the output head are trained. */
+  trainableTokens?: readonly number[];
+  /** Overrides config.json. */
+  attentionDropout: number | undefined;
+  /** Overrides config.json. */
+  routerAuxLossCoef: number | undefined;
+  /** The input `position_ids` of a packed model. */
+  positions: SymbolicTensor | undefined;
+  maxDocuments: number | undefined;
+}
+
+/** A layer, or a function that also gives one other inputs. */
+export type Module = Layer | ((x: SymbolicTensor) => SymbolicTensor);
+
+/**
+ * The counterparts of `torch.nn` modules. Each method creates a public layer with the name of the PyTorch module, and
+ * records the state dict keys of its weights. With LoRA, it also freezes the layer or adds an adapter.
+ */
+export class Modules {
+  /** TensorFlow.js, for layers without weights. */
+  readonly tf: Tf;
+  /** @internal */
+  readonly weights: WeightMapping[] = [];
+  readonly #options: ModuleOptions;
+  readonly #initializer: ReturnType<Tf['initializers']['zeros']>;
+
+  /** @internal */
+  constructor(tf: Tf, options: ModuleOptions) {
+    this.tf = tf;
+    this.#options = options;
+    this.#initializer = tf.initializers.randomNormal({ stddev: options.initializerRange });
+  }
+
+  /** `nn.Linear`. */
+  linear(name: string, units: number, { useBias = true, isConv1D = false }: LinearOptions = {}): Layer {
+    const { treatment, trainable, role } = this.#select(name, 'linear');
+    this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
+    if (useBias) this.#map(name, { bias: 'bias' }, 'same', role);
+    const dense = { name, units, useBias, kernelInitializer: this.#initializer };
+    if (name === 'lm_head' && this.#trainsTokenRows(name, treatment))
+      return trainableTokensHead({ ...this.#tokenRows(name), vocabSize: units });
+    if (treatment !== 'adapted') return this.tf.layers.dense({ ...dense, trainable });
+    return loraDense({ ...dense, ...this.#options.lora!.options, ...this.#mapAdapter(`${name}/`, name) });
+  }
+
+  /** A linear layer of a classifier. It is trained in full even with LoRA. */
+  head(name: string, units: number): Layer {
+    this.#map(name, { kernel: 'weight' }, 'transposed', 'head');
+    this.#map(name, { bias: 'bias' }, 'same', 'head');
+    return this.tf.layers.dense({ name, units, kernelInitializer: this.#initializer });
+  }
+
+  /**
+   * If LoRA trains the head or the embedding, PEFT changes one without the other. The head is then a linear layer that
+   * starts as a copy of the embedding.
+   */
+  tiedHead(name: string, embedding: Layer, { useBias = false } = {}): Layer {
+    const { lora } = this.#options;
+    const targets = lora ?? this.#options.mergedLora;
+    const treatments = [
+      targets?.select(embedding.name, 'embedding'),
+      useBias ? undefined : targets?.select(name, 'linear'),
+    ];
+    if (treatments.some((treatment) => treatment === 'adapted' || treatment === 'saved')) {
+      if (useBias)
+        targets!.refuse(`LoRA cannot train ${embedding.name}, which is tied to ${name}; remove it from lora`);
+      const head = this.linear(name, Number(embedding.getConfig()['inputDim']), { useBias: false });
+      this.weights.find((each) => each.name === `${name}/kernel`)!.tiedTo = `${embedding.name}.weight`;
+      return head;
+    }
+    if (useBias) this.#map(name, { bias: 'bias' });
+    return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
+  }
+
+  /** {@link multiHeadAttention}, which keeps packed documents apart. */
+  attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
+    const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true, useOutputBias = useBias } = options;
+    const { lora, positions, maxDocuments, attentionDropout: dropout = options.dropout } = this.#options;
+    const inputs = 'qkv' in projections ? [projections.qkv] : [projections.q, projections.k, projections.v];
+    const queryHeads = options.outputGate ? 2 * numHeads : numHeads;
+    const units = [queryHeads, numKeyValueHeads, numKeyValueHeads].map((heads) => heads * headDim);
+    const mapInputs = (weight: string, key: string, layout: WeightMapping['layout']) => {
+      const keys = inputs.map((module) => `${name}.${module}.${key}`);
+      const parts = keys.length > 1 && { units };
+      this.weights.push({ name: `${name}/qkv_${weight}`, keys, ...parts, layout, role: 'backbone' });
+    };
+    const layout = isConv1D ? 'same' : 'transposed';
+    mapInputs('kernel', 'weight', layout);
+    this.#map(name, { output_kernel: `${projections.output}.weight` }, layout);
+    if (useBias) mapInputs('bias', 'bias', 'same');
+    if (useOutputBias) this.#map(name, { output_bias: `${projections.output}.bias` });
+    if (options.qkNorm) this.#map(name, { q_gamma: 'q_norm.weight', k_gamma: 'k_norm.weight' });
+
+    const adapted = Object.entries(projections).filter(
+      ([, module]) => this.#select(`${name}.${module}`, 'attention').treatment === 'adapted',
+    );
+    const sizes = adapted.map(([projection, module]) =>
+      this.#mapAdapter(`${name}/${projection}_`, `${name}.${module}`),
+    );
+    if (sizes.some((size) => !isDeepStrictEqual(size, sizes[0])))
+      lora!.refuse('the projections of one attention differ in rank or alpha; remove lora to merge the adapter');
+    const targets = adapted.map(([projection]) => projection as keyof typeof projections);
+    const adapters = lora && { lora: { ...lora.options, ...sizes[0], targets } };
+    const settings = { ...options, ...adapters, name, dropout, kernelInitializer: this.#initializer };
+    if (positions === undefined) return multiHeadAttention(settings);
+    return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true, maxDocuments }));
+  }
+
+  /** Applies {@link gatedDeltaRule} to `[qkv, b, a]`, with the weights `conv1d`, `A_log` and `dt_bias` of `name`. */
+  gatedDeltaRule(name: string, inputs: SymbolicTensor[], options: GatedDeltaRuleOptions): SymbolicTensor {
+    this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
+    this.#map(name, { a_log: 'A_log', dt_bias: 'dt_bias' });
+    const layer = gatedDeltaRule({
+      ...options,
+      name,
+      kernelInitializer: this.#initializer,
+      trainable: this.#trainable,
+    });
+    return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
+  }
+
+  /** Applies {@link causalAttention} to `[q, k, v]`, and keeps packed documents apart. */
+  causalAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
+    const { positions = [], maxDocuments, attentionDropout: dropout = options.dropout ?? 0 } = this.#options;
+    return applyLayers([inputs, positions].flat(), causalAttention({ ...options, name, maxDocuments, dropout }));
+  }
+
+  /** {@link routedExperts}, with the parameters `gate_up_proj` and `down_proj` of `name`. */
+  experts(name: string, { router, routerKey = 'weight', activation, ...options }: ExpertsOptions): Layer {
+    const {
+      lora,
+      mergedLora,
+      routerAuxLossCoef: loadBalancingWeight = options.loadBalancingWeight ?? 0,
+    } = this.#options;
+    const map = (weight: string, key: string, more: Partial<WeightMapping> = {}) =>
+      this.weights.push({ name: `${name}/${weight}`, keys: [key], layout: 'same', role: 'backbone', ...more });
+    if (lora?.isToBeSaved(router))
+      lora.refuse('LoRA cannot train the routers; remove them from modulesToSave, or remove lora to train all weights');
+    map('router', `${router}.${routerKey}`, { otherKeys: [] });
+    if (options.useSelectionBias) map('selection_bias', `${router}.e_score_correction_bias`);
+    if (options.useExpertScale) map('expert_scale', `${router}.per_expert_scale`);
+
+    const sizes: Partial<Record<ExpertsTarget, LoraSize>> = {};
+    const mapAdapter = (target: ExpertsTarget, peftName: string, wrapper: string) => {
+      const size = lora!.sizeOf(peftName);
+      const isRouter = target === 'router';
+      const adapts = isRouter ? `${name}/router` : `${name}/${target}_kernel`;
+      const adapter = { role: 'adapter', adapts, ...this.#scaleOf(size) } as const;
+      map(`${target}_lora_a`, `${wrapper}.lora_A.weight`, { ...adapter, layout: isRouter ? 'same' : 'stackedRows' });
+      map(`${target}_lora_b`, `${wrapper}.lora_B.weight`, { ...adapter, layout: isRouter ? 'same' : 'interleaved' });
+      sizes[target] = size;
+    };
+    const routerParameter = `${router}.${routerKey}`;
+    const adaptedRouter = (lora ?? mergedLora)?.selectRouter(routerParameter);
+    if (lora && adaptedRouter) mapAdapter('router', adaptedRouter, routerParameter.replace(/\.\w+$/, ''));
+
+    const projections = ['gate_up', 'down'] as const;
+    const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
+    for (const projection of projections) {
+      // PEFT wraps the module once for each parameter, so the first adapter ends up within the second.
+      const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
+      const adapterKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
+      const isAdapted = targets.includes(projection);
+      map(`${projection}_kernel`, `${name}.${projection}_proj`, {
+        otherKeys: [projection.split('_').map((part) => `${name}.*.${part}_proj.weight`)],
+        ...(isAdapted && mergedLora && { adapterKeys }),
+      });
+      if (isAdapted && lora) mapAdapter(projection, `${name}.${projection}_proj`, wrapper);
+    }
+    const { rank = 0, alpha } = lora?.options ?? {};
+    const otherSizes = Object.entries(sizes).filter(([, size]) => !isDeepStrictEqual(size, { rank, alpha }));
+    const overrides = otherSizes.length > 0 && { overrides: Object.fromEntries(otherSizes) };
+    return routedExperts({
+      ...options,
+      name,
+      activation: activations[activation],
+      loadBalancingWeight,
+      kernelInitializer: this.#initializer,
+      ...(lora && { lora: { rank, alpha, targets: Object.keys(sizes) as ExpertsTarget[], ...overrides } }),
+    });
+  }
+
+  /** `nn.Embedding`. */
+  embedding(name: string, inputDim: number, outputDim: number): Layer {
+    const { treatment, trainable, role } = this.#select(name, 'embedding');
+    // Every model creates the embedding of its tokens first.
+    const isOfTokens = this.weights.length === 0;
+    this.#map(name, { embeddings: 'weight' }, 'same', role);
+    if (isOfTokens && this.#trainsTokenRows(name, treatment))
+      return trainableTokensEmbedding({ ...this.#tokenRows(name), inputDim, outputDim });
+    const options = { name, inputDim, outputDim, embeddingsInitializer: this.#initializer };
+    if (treatment !== 'adapted') return this.tf.layers.embedding({ ...options, trainable });
+    const size = this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
+    return loraEmbedding({ ...options, ...size });
+  }
+
+  /**
+   * GPT-2 and BERT store their positions in an `nn.Embedding` with `maxLength` rows. ViT stores them in a plain
+   * parameter of shape `[1, length, features]`, which is assumed if `maxLength` is omitted.
+   */
+  positionEmbedding(name: string, maxLength?: number): Module {
+    const { positions } = this.#options;
+    if (positions !== undefined && maxLength !== undefined)
+      return (x) => this.add(x, applyLayers(positions, this.embedding(name, maxLength, x.shape.at(-1)!)));
+    if (maxLength !== undefined) this.#map(name, { embeddings: 'weight' });
+    else this.weights.push({ name: `${name}/embeddings`, keys: [name], layout: 'batched', role: 'backbone' });
+    const options = { initializer: this.#initializer, trainable: this.#trainable };
+    return positionEmbedding({ name, ...(maxLength !== undefined && { maxLength }), ...options });
+  }
+
+  /** ViT's `cls_token`. */
+  classToken(name: string): Layer {
+    this.weights.push({ name: `${name}/token`, keys: [name], layout: 'same', role: 'backbone' });
+    return classToken({ name, trainable: this.#trainable });
+  }
+
+  /** `nn.Conv2d`, with the channels last. */
+  conv2d(name: string, options: Parameters<Tf['layers']['conv2d']>[0]): Layer {
+    this.#map(name, { kernel: 'weight' }, 'transposed');
+    if (options.useBias !== false) this.#map(name, { bias: 'bias' });
+    return this.tf.layers.conv2d({
+      kernelInitializer: this.#initializer,
+      ...options,
+      name,
+      trainable: this.#trainable,
+    });
+  }
+
+  /** `nn.BatchNorm2d`. */
+  batchNorm(name: string): Layer {
+    this.#map(name, { gamma: 'weight', beta: 'bias', moving_mean: 'running_mean', moving_variance: 'running_var' });
+    return this.tf.layers.batchNormalization({ name, momentum: 0.9, epsilon: 1e-5, trainable: this.#trainable });
+  }
+
+  /** `nn.LayerNorm`. */
+  layerNorm(name: string, epsilon: number): Layer {
+    const { trainable, role } = this.#select(name, 'other');
+    this.#map(name, { gamma: 'weight', beta: 'bias' }, 'same', role);
+    return this.tf.layers.layerNormalization({ name, epsilon, trainable });
+  }
+
+  /** {@link rmsNormalization}. `key` names its parameter. */
+  rmsNorm(name: string, { key = 'weight', ...options }: RmsNormalizationOptions & { key?: string }): Layer {
+    const { trainable, role } = this.#select(name, 'other');
+    this.#map(name, { gamma: key }, 'same', role);
+    return rmsNormalization({ ...options, name, trainable });
+  }
+
+  /** Multiplies by a buffer of shape `[1]`, which is not trained. */
+  scalar(name: string): Layer {
+    this.weights.push({ name: `${name}/factor`, keys: [name], layout: 'same', role: 'backbone' });
+    return scale({ name, trainable: false });
+  }
+
+  /** Multiplies by a constant. */
+  multiplyBy(factor: number): Layer {
+    return this.tf.layers.rescaling({ scale: factor });
+  }
+
+  /** `ACT2FN` of transformers. */
+  activation(name: Activation): Layer {
+    return this.tf.layers.activation({ activation: activations[name] });
+  }
+
+  /** `nn.Dropout`. */
+  dropout(rate: number): Layer {
+    return this.tf.layers.dropout({ rate });
+  }
+
+  /** Sums tensors of one shape. */
+  add(...terms: SymbolicTensor[]): SymbolicTensor {
+    return applyLayers(terms, this.tf.layers.add());
+  }
+
+  /** Returns `x + layers(x)`. */
+  residual(x: SymbolicTensor, ...layers: Module[]): SymbolicTensor {
+    return this.add(x, applyLayers(x, ...layers));
+  }
+
+  get #trainable(): boolean {
+    return this.#options.lora === undefined;
+  }
+
+  #select(module: string, kind: ModuleKind) {
+    this.#options.mergedLora?.select(module, kind);
+    const treatment = this.#options.lora?.select(module, kind);
+    const isSaved = treatment === 'saved';
+    return { treatment, trainable: this.#trainable || isSaved, role: isSaved ? 'saved' : 'backbone' } as const;
+  }
+
+  #map(
+    module: string,
+    keys: Readonly<Record<string, string>>,
+    layout: WeightMapping['layout'] = 'same',
+    role: WeightMapping['role'] = 'backbone',
+  ): void {
+    for (const [weight, key] of Object.entries(keys))
+      this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
+  }
+
+  /** LoRA already trains all rows of a module that it adapts or saves. PEFT cannot combine the two ways. */
+  #trainsTokenRows(module: string, treatment: string | undefined): boolean {
+    const { lora, trainableTokens = [] } = this.#options;
+    if (lora === undefined || trainableTokens.length === 0) return false;
+    const isFrozen = treatment === 'frozen';
+    if (module === 'lm_head' && isFrozen !== this.weights.some(({ tokenIds }) => tokenIds !== undefined))
+      lora.refuse('with addedTokens, lora must name both the embedding and lm_head, or neither');
+    return isFrozen;
+  }
+
+  #tokenRows(module: string) {
+    const tokenIds = [...this.#options.trainableTokens!];
+    const keys = [`${module}.token_adapter.trainable_tokens_delta`];
+    const mapping = { keys, layout: 'same', role: 'adapter', adapts: `${module}.weight`, tokenIds } as const;
+    this.weights.push({ name: `${module}/token_rows`, ...mapping });
+    return { name: module, tokenIds, initializer: this.#initializer };
+  }
+
+  #mapAdapter(prefix: string, module: string, [a, b] = ['lora_A.weight', 'lora_B.weight']): LoraSize {
+    const size = this.#options.lora!.sizeOf(module);
+    const adapter = { layout: 'transposed', role: 'adapter', adapts: `${module}.weight` } as const;
+    for (const [weight, key] of Object.entries({ lora_a: a, lora_b: b }))
+      this.weights.push({ name: prefix + weight, keys: [`${module}.${key}`], ...adapter, ...this.#scaleOf(size) });
+    return size;
+  }
+
+  #scaleOf({ rank, alpha }: LoraSize): Pick<WeightMapping, 'scale'> {
+    const usual = this.#options.lora!.options;
+    return alpha / rank === usual.alpha / usual.rank ? {} : { scale: alpha / rank };
+  }
+}

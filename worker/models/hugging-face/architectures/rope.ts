@@ -1,0 +1,131 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { z } from 'zod';
+import type { Rotary } from '../../../engine/tfjs/layers/rotary.ts';
+import { positive, size } from './architecture.ts';
+
+/** The share of a head's features that is rotated. */
+export const rotaryShare = positive.max(1);
+
+const common = {
+  rope_theta: positive.optional(),
+  original_max_position_embeddings: size.optional(),
+  partial_rotary_factor: rotaryShare.optional(),
+  llama_4_scaling_beta: z.number().min(0).optional(),
+};
+const scaled = { ...common, factor: positive };
+const factors = z.array(positive).max(2048);
+
+/** transformers saves the first without reading it. The others assign features to axes that are all equal for text. */
+const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
+
+/** Older files call `rope_type` `type`, and transformers saves both. */
+function withRopeType(given: unknown): unknown {
+  if (!isObject(given)) return given;
+  const entries = Object.entries(given).filter(([key, value]) => value !== null && !unused.test(key));
+  const { type = 'default', ...rest } = Object.fromEntries(entries);
+  return { rope_type: type, ...rest };
+}
+
+/** `rope_parameters` of config.json, or `rope_scaling` before transformers 5. */
+export const extendedRopeParameters = z.preprocess(
+  withRopeType,
+  z.discriminatedUnion('rope_type', [
+    z.strictObject({ rope_type: z.literal('default'), ...common }),
+    z.strictObject({ rope_type: z.literal('linear'), ...scaled }),
+    z.strictObject({ rope_type: z.literal('proportional'), ...common, factor: positive.default(1) }),
+    z.strictObject({
+      rope_type: z.literal('llama3'),
+      ...scaled,
+      low_freq_factor: positive,
+      high_freq_factor: positive,
+    }),
+    z.strictObject({
+      rope_type: z.literal('yarn'),
+      ...scaled,
+      attention_factor: positive.optional(),
+      mscale: z.number().optional(),
+      mscale_all_dim: z.number().optional(),
+      beta_fast: positive.default(32),
+      beta_slow: positive.default(1),
+      truncate: z.boolean().default(true),
+    }),
+    z.strictObject({
+      rope_type: z.literal('longrope'),
+      ...common,
+      factor: positive.optional(),
+      attention_factor: positive.optional(),
+      short_factor: factors,
+      long_factor: factors,
+    }),
+  ]),
+);
+
+/** The parameters of rotary embeddings. `rope_theta` defaults to 10,000. */
+export type RopeParameters = z.output<typeof extendedRopeParameters>;
+
+/** Without the parameters that only some classes of transformers read. */
+export const ropeParameters = extendedRopeParameters.refine(
+  ({ partial_rotary_factor: share = 1, llama_4_scaling_beta: beta = 0 }) => share === 1 && beta === 0,
+  'this model_type has no partial_rotary_factor or llama_4_scaling_beta',
+);
+
+/** `maxLength` is `max_position_embeddings`, and `length` that of the samples. */
+type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
+
+/** Every kind of scaling but LongRoPE divides some share of each frequency by `factor`. */
+export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, length }: Sizes): Rotary {
+  const { rope_theta = 10_000, original_max_position_embeddings: pretrained = maxLength } = parameters;
+  const features = Math.floor(headDim * (parameters.partial_rotary_factor ?? 1));
+  const frequencies = Array.from(
+    { length: Math.ceil(features / 2) },
+    (_, pair) => rope_theta ** ((-2 * pair) / features),
+  );
+  const scale = (factor: number, shareOf: (frequency: number, pair: number) => number) =>
+    frequencies.map((frequency, pair) => {
+      const share = Math.min(1, Math.max(0, shareOf(frequency, pair)));
+      return frequency * (1 - share + share / factor);
+    });
+  switch (parameters.rope_type) {
+    case 'default':
+      return { frequencies };
+    case 'linear':
+      return { frequencies: scale(parameters.factor, () => 1) };
+    // All features are paired as in the default, but the slowest pairs do not turn.
+    case 'proportional': {
+      const frequencyOf = (pair: number) => (2 * pair + 1 < features ? rope_theta ** ((-2 * pair) / headDim) : 0);
+      return { frequencies: Array.from({ length: headDim / 2 }, (_, pair) => frequencyOf(pair) / parameters.factor) };
+    }
+    case 'llama3': {
+      const { factor, low_freq_factor: low, high_freq_factor: high } = parameters;
+      const shareOf = (frequency: number) => (high - (pretrained * frequency) / (2 * Math.PI)) / (high - low);
+      return { frequencies: scale(factor, shareOf) };
+    }
+    // Peng et al., 2023. The share rises between the pairs that turn beta_fast and beta_slow times in the old context.
+    case 'yarn': {
+      const { factor, beta_fast, beta_slow, truncate, mscale, mscale_all_dim } = parameters;
+      const pairWith = (turns: number) =>
+        (features * Math.log(pretrained / (2 * Math.PI * turns))) / (2 * Math.log(rope_theta));
+      const fast = pairWith(beta_fast);
+      const slow = pairWith(beta_slow);
+      const first = Math.max(0, truncate ? Math.floor(fast) : fast);
+      const last = Math.min(features - 1, truncate ? Math.ceil(slow) : slow);
+      const gain = (slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));
+      return {
+        frequencies: scale(factor, (_, pair) => (pair - first) / (last - first || 0.001)),
+        scale:
+          parameters.attention_factor ?? (mscale && mscale_all_dim ? gain(mscale) / gain(mscale_all_dim) : gain(1)),
+      };
+    }
+    // Ding et al., 2024. transformers chooses the factors by the longest sequence of each batch.
+    case 'longrope': {
+      const { factor = maxLength / pretrained, short_factor, long_factor } = parameters;
+      const divisors = length > pretrained ? long_factor : short_factor;
+      if (divisors.length !== frequencies.length)
+        throw new TypeError(`config.json needs ${frequencies.length} LongRoPE factors, but has ${divisors.length}`);
+      return {
+        frequencies: frequencies.map((frequency, pair) => frequency / divisors[pair]!),
+        scale: parameters.attention_factor ?? Math.sqrt(1 + Math.log(Math.max(1, factor)) / Math.log(pretrained)),
+      };
+    }
+  }
+}

@@ -1,0 +1,173 @@
+import { createHash } from 'node:crypto';
+import { realpath } from 'node:fs/promises';
+import { basename } from 'node:path';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
+import { openFile, type ReadableFile } from '../../checkpoint/file.ts';
+import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
+import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
+import { allTensors, type StateLayout, smallStateBytes } from '../../checkpoint/state-buffer.ts';
+import { drainConcurrently, hashFile, poolFor } from '../../checkpoint/tasks/pool.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import type { TensorSpec } from '../../graph/saved-model.ts';
+import { isS3, joinLocation } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import type { FileAccess } from '../../io/storage/storage.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
+import { type ModelLocation, type PretrainedInfo, quantizedShapes } from '../../program/pretrained.ts';
+import { matchQuantized } from '../files/quantized-weights.ts';
+import type { OpenBase } from '../files/read-model.ts';
+import { parseSafetensors } from '../files/read-weights.ts';
+import { type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
+import { converted } from '../files/weight-edits.ts';
+import { modelError } from './config.ts';
+import { fetchWeights, matchStateDict } from './load-weights.ts';
+
+/*
+ * A checkpoint does not copy the frozen weights that come from the files of its base model. It has the SHA-256 of each
+ * file, which is the same for every sharding and in every place.
+ */
+
+type OnProgress = ((progress: Transfer) => void) | undefined;
+
+/** Below this, storing the frozen weights costs less than fetching the whole model for each resume. */
+const minFrozenShare = 0.1;
+
+/** False if few weights are frozen, such as the selection bias of a router in a full fine-tuning. */
+export function isWorthReferring({ weights }: PretrainedInfo, layout: StateLayout): boolean {
+  const ofBase = new Map(weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
+  const elements = (tensors: readonly TensorSpec[]) =>
+    tensors.reduce(
+      (sum, { name, shape }) => sum + (ofBase.has(name) ? elementsOf(ofBase.get(name)!.quantized ?? shape) : 0),
+      0,
+    );
+  const unchanged = layout.frozen?.filter(({ name }) => !ofBase.get(name)?.isMerged) ?? [];
+  return elements(unchanged) > minFrozenShare * elements(allTensors(layout));
+}
+
+/** Hashes the files that `fetchWeights` has returned. Throws ProgramError or StorageError. */
+export async function digestBaseFiles(paths: readonly string[], onProgress: OnProgress): Promise<BaseFile[]> {
+  const files = await Array.fromAsync(paths, async (path) => {
+    const file = await openIn([defaultStorage], path);
+    if (file === undefined) throw modelError(path, 'this file of the model is missing');
+    return file;
+  });
+  return await digestFiles(files, onProgress);
+}
+
+interface OpenedFile extends ReadableFile {
+  path: string;
+  /** Changes if the file is written. Undefined if that cannot be told. */
+  version: string | undefined;
+}
+
+/** Opens a file in the first storage that has it. */
+async function openIn(storages: readonly FileAccess[], path: string): Promise<OpenedFile | undefined> {
+  for (const storage of storages) {
+    // The Hub's cache consists of links, which the storage does not follow.
+    const target = storage === defaultStorage ? await realpath(path).catch(() => path) : path;
+    const file = await openFile(target, storage);
+    if (!file.ok) continue;
+    const modifiedMs = (await storage.stat(target))?.modifiedMs;
+    return { ...file, path, version: modifiedMs ? JSON.stringify([target, file.bytes, modifiedMs]) : undefined };
+  }
+  return undefined;
+}
+
+/** By version, so that neither a surviving pod nor the export hashes a file again. */
+const knownDigests = new Map<string | undefined, string>();
+/** Even one core hashes faster than one request to S3 reads. */
+const minConcurrentFiles = 4;
+
+async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
+  const digests = new Map(files.map((file) => [file, knownDigests.get(file.version)]));
+  const unknown = files.filter((file) => digests.get(file) === undefined);
+  const totalBytes = unknown.reduce((sum, { bytes }) => sum + bytes, 0);
+  let bytes = 0;
+  const onRead = (count: number) => {
+    bytes += count;
+    if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, isVerifying: true });
+  };
+  await drainConcurrently(unknown, Math.max(minConcurrentFiles, poolFor(totalBytes).threads), async (queue) => {
+    for (const file of queue) {
+      digests.set(file, await hashFile(file, onRead));
+      if (file.version !== undefined) knownDigests.set(file.version, digests.get(file)!);
+    }
+  });
+  return files.map((file) => ({ name: basename(file.path), sha256: digests.get(file)! }));
+}
+
+export interface BaseOptions {
+  /** Where the base model is now. Default: where the checkpoint says. */
+  location?: ModelLocation | undefined;
+  /** Called while its files are downloaded and verified. */
+  onProgress?: OnProgress;
+}
+
+/** For the readers of a checkpoint. Only one that reads a referenced weight needs the base model. */
+export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase {
+  return ({ model, identity, referenced }, storage) => {
+    const pretrained = model!.pretrained!;
+    const { name: place } = location ?? pretrained.source!;
+    const files = identity!.baseFiles!;
+    // A folder may be on the volume of the checkpoint, which hayate export reaches only through a pod.
+    const storages = location === undefined && !isS3(place) ? [storage, defaultStorage] : [defaultStorage];
+    const open = once(() => openVerified(location ?? pretrained.source!, files, storages, onProgress));
+    const match = once(async () => {
+      const stateDict = await open();
+      const layout = { tensors: [], frozen: referenced };
+      return await matchQuantized(layout, quantizedShapes(pretrained), (each) =>
+        matchStateDict(place, each, pretrained, stateDict),
+      );
+    });
+    const sourceOf = async ({ name }: TensorSpec) => {
+      const source = (await match()).sources.get(name);
+      if (source === undefined) throw new StorageError('unusable', `${place} lacks the frozen weight ${name}`);
+      return source;
+    };
+
+    const mappings = new Map(pretrained.weights.map((mapping) => [mapping.name, mapping]));
+    const sha256 = createHash('sha256').update(JSON.stringify(files)).digest('hex');
+    const tensors = referenced.map((spec): StreamedTensor => {
+      async function* storedChunks(range?: ElementRange) {
+        yield* valuesOf(await sourceOf(spec), range);
+      }
+      const { layout, quantized } = mappings.get(spec.name) ?? {};
+      const original = quantized === undefined && { inPyTorchOrder: () => sourceOf(spec) };
+      const common = { ...spec, ...original, sha256, isOfBaseModel: true as const };
+      if (layout !== 'transposed' && quantized === undefined) return { ...common, chunks: storedChunks };
+      return { ...common, ...converted(spec, () => sourceOf(spec)), ranges: () => [rangeOf(spec)] };
+    });
+    return { location: place, tensors, open };
+  };
+}
+
+/** Throws StorageError, and never its subclass for a damaged checkpoint, since an older one would not help. */
+async function openVerified(
+  location: ModelLocation,
+  expected: readonly BaseFile[],
+  storages: readonly FileAccess[],
+  onProgress: OnProgress,
+): Promise<StreamedTensor[]> {
+  const fail = (problem: string, cause?: unknown): never => {
+    const advice = 'restore its files, or name a copy of them with hayate export --base-model';
+    const message = `the checkpoint's frozen weights are in ${location.name}, but ${problem}; ${advice}`;
+    throw new StorageError(cause instanceof DataUnavailableError ? 'failed' : 'unusable', message, cause);
+  };
+  const isOnHub = location.commit !== undefined;
+  const paths = isOnHub
+    ? await fetchWeights(location, onProgress).catch((cause: Error) => fail(cause.message, cause))
+    : expected.map(({ name }) => joinLocation(location.name, name));
+  const found = await Array.fromAsync(paths, (path) => openIn(isOnHub ? [defaultStorage] : storages, path));
+  const missing = paths.find((_, at) => found[at] === undefined);
+  if (missing !== undefined) fail(`its file ${basename(missing)} is missing`);
+  const files = found as OpenedFile[];
+  const change = baseFileChange(expected, await digestFiles(files, onProgress));
+  if (change !== undefined) fail(`its file ${change}`);
+  return (await Array.fromAsync(files, parseSafetensors)).flatMap(({ tensors }) => tensors);
+}
+
+function once<T>(compute: () => Promise<T>): () => Promise<T> {
+  let result: Promise<T> | undefined;
+  return () => (result ??= compute());
+}

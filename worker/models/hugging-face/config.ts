@@ -1,0 +1,115 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { z } from 'zod';
+import { ProgramError } from '../../errors/program-error.ts';
+import { parseBoundedJson } from '../../io/json.ts';
+import { type Architecture, architectures } from './architectures/architecture.ts';
+import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
+
+import './architectures/bert.ts';
+import './architectures/gemma.ts';
+import './architectures/gemma4.ts';
+import './architectures/glm-moe.ts';
+import './architectures/gpt2.ts';
+import './architectures/granite-moe.ts';
+import './architectures/llama.ts';
+import './architectures/qwen.ts';
+import './architectures/qwen-moe.ts';
+import './architectures/resnet.ts';
+import './architectures/vit.ts';
+
+export type Json = Readonly<Record<string, unknown>>;
+
+export const isCausal = (className: string) => /CausalLM$|LMHeadModel$|ConditionalGeneration$/.test(className);
+
+export const causalModelTypes = () =>
+  [...architectures.values()]
+    .filter(({ classes }) => isCausal(classes.languageModel ?? ''))
+    .map(({ modelType }) => modelType);
+
+const common = z.object({
+  model_type: z.string(),
+  architectures: z.array(z.string()).default([]),
+  initializer_range: z.number().positive().default(0.02),
+  id2label: z.record(z.string(), z.string()).optional(),
+  eos_token_id: z.unknown().optional(),
+});
+
+/** Settings for bookkeeping, generation and the Trainer, which do not change the logits. */
+const ignoredSettings = new Set([
+  ...'transformers_version transformers.js_config dtype torch_dtype label2id finetuning_task problem_type'.split(' '),
+  ...'use_cache gradient_checkpointing chunk_size_feed_forward tokenizer_class task_specific_params'.split(' '),
+  ...'return_dict output_attentions output_hidden_states do_sample max_length temperature top_k top_p'.split(' '),
+  ...'bos_token_id pad_token_id sep_token_id cache_implementation unsloth_fixed unsloth_version'.split(' '),
+]);
+
+export interface ParsedConfig {
+  /** Names the model in errors. */
+  name: string;
+  architecture: Architecture;
+  multimodal: Multimodal | undefined;
+  json: Json;
+  /** With defaults. Those of a multimodal model are its text model's. */
+  settings: z.output<typeof common> & Json;
+}
+
+/**
+ * Throws ProgramError that names every unknown or unsupported setting. A setting of null is unset, unless null has a
+ * meaning of its own, as for `sliding_window`.
+ */
+export function parseConfig(name: string, json: Json): ParsedConfig {
+  const text = textConfig(json);
+  if (json['quantization_config'] ?? text['quantization_config']) throw quantizedError(name);
+  const architecture = architectures.get(text['model_type']);
+  if (architecture === undefined) throw modelError(name, unsupportedType(json, text['model_type']));
+  const schemas = new Map<string, z.ZodType>(Object.entries(architecture.config.shape));
+  const isSet = ([key, value]: [string, unknown]) => value !== null || schemas.get(key)?.safeParse(null).success;
+  const given = Object.fromEntries(Object.entries(text).filter(isSet));
+  const shared = common.safeParse(given);
+  const own = architecture.config.safeParse(given);
+  const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
+  const problems = [
+    ...[shared, own].flatMap(({ error }) => unsupportedValues('config.json', given, error)),
+    ...Object.keys(given)
+      .filter((key) => !known.has(key) && !key.startsWith('_') && !architecture.unusedSettings?.test(key))
+      .map((key) => `${key} in config.json is not supported; if it has no effect, set config: { ${key}: null }`),
+  ];
+  if (problems.length > 0 || !shared.success) throw modelError(name, ...problems);
+  const multimodal = multimodalModels.get(json['model_type']);
+  return { name, architecture, multimodal, json, settings: { ...own.data, ...shared.data } };
+}
+
+function unsupportedType(json: Json, type: unknown): string {
+  const problem = `model_type ${JSON.stringify(type)} is not supported`;
+  const supported = [...architectures.keys(), ...multimodalModels.keys()].map(String).sort().join(', ');
+  if ('vision_config' in json && type === json['model_type']) return `${problem}; use a model of type ${supported}`;
+  const own = 'write it with defineArchitecture, and name that file in training.program.architecture';
+  return `${problem}; use a model of type ${supported}, or ${own}`;
+}
+
+export function quantizedError(name: string): ProgramError {
+  const advice = 'use the unquantized model, and for QLoRA set lora and quantization: nf4';
+  return modelError(name, `the checkpoint is quantized, and such weights cannot be trained; ${advice}`);
+}
+
+export function parseJson(model: string, file: string, content: Buffer): Json {
+  try {
+    const json = parseBoundedJson(content.toString('utf8'));
+    if (isObject(json)) return json;
+    throw new Error('expected an object');
+  } catch (error) {
+    throw modelError(model, `${file} is invalid: ${(error as Error).message}`);
+  }
+}
+
+export function unsupportedValues(file: string, json: Json, error: z.ZodError | undefined): string[] {
+  // Every element of an invalid array has an issue of its own.
+  const byKey = new Map(error?.issues.toReversed().map((issue) => [issue.path[0], issue]));
+  return [...byKey.values()].reverse().map(({ path, message }) => {
+    const key = String(path[0]);
+    return `${key}: ${JSON.stringify(json[key])?.slice(0, 200)} in ${file} is not supported (${message})`;
+  });
+}
+
+export function modelError(name: string, ...problems: string[]): ProgramError {
+  return new ProgramError('badWeights', `${name}: ${problems.join('; ')}`);
+}

@@ -1,0 +1,239 @@
+import { isUtf8 } from 'node:buffer';
+import { fileURLToPath } from 'node:url';
+import { gzipSync } from 'node:zlib';
+import { baseFile } from '../../checkpoint/identity.ts';
+import { rejectUnknownKeys } from '../../data/samples.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { readConfined } from '../../io/local-files.ts';
+import type { Transform } from '../../program/pixels.ts';
+import { copiedFiles, lineageOf, type PretrainedSource } from '../../program/pretrained.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
+import { buildModel, type ModelBuilder } from './build-model.ts';
+import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
+import { imageTransforms } from './image-processor.ts';
+import { peekKeys, weightsFileOf, weightsFiles } from './load-weights.ts';
+import { openModelFiles } from './model-source.ts';
+import { ineffectiveOverrides, withOverrides } from './overrides.ts';
+import { maxBytesOf, type Repository } from './repository.ts';
+import {
+  loadChatTemplate,
+  type Paths,
+  pretrainedTokenizer,
+  withAddedTokens,
+  withChatTemplate,
+} from './tokenizer-files.ts';
+
+export interface PretrainedOptions {
+  /** A branch, tag or commit on the Hub. Default: `main`. */
+  revision?: string | undefined;
+  /** Overrides settings of config.json, or of a multimodal model's `text_config`. Null removes one. Default: none. */
+  config?: Json | undefined;
+  /** Replaces the chat template, also in exports: a `.jinja` file's path or URL, or another model. Default: none. */
+  chatTemplate?: string | undefined;
+  /**
+   * Tokens to add to the tokenizer. The embeddings grow if they have no spare rows, and LoRA also trains the rows of
+   * these tokens. Default: none.
+   */
+  addedTokens?: readonly string[] | undefined;
+}
+
+export interface PretrainedModel extends ModelBuilder {
+  /** The settings of config.json that define the model, with defaults. */
+  config: Json;
+  /** Whether the model is a LoRA adapter with its base model. */
+  isAdapter: boolean;
+  /** Throws ProgramError if the model has no tokenizer.json. */
+  readonly tokenizer: Tokenizer;
+  /** The steps of preprocessor_config.json. `augment` crops and flips at random. Throws ProgramError without one. */
+  imageTransforms: (options?: { augment?: boolean }) => Transform[];
+}
+
+/** The first byte of a SentencePiece model, which is a protocol buffer. */
+const sentencePieceTag = 0x0a;
+
+/** A program's functions are called several times, and must see the same commit. */
+const opened = new Map<string, Promise<PretrainedModel>>();
+
+let needsWeights = true;
+
+/** Lets this thread open a folder that has only a config.json, which is enough to plan a step. */
+export function allowMissingWeights(isAllowed = true): void {
+  needsWeights = !isAllowed;
+}
+
+/**
+ * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
+ * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config and
+ * tokenizer. The result of `build` gets the weights when training starts. Of a multimodal model, it is the text model.
+ * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
+ * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
+ * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
+ * @example
+ * const { build, tokenizer } = await fromPretrained('HuggingFaceTB/SmolLM2-135M');
+ * export default defineTraining({
+ *   model: (tf) => build(tf, { sequenceLength: 256, lora: { rank: 8 } }),
+ *   loss: 'sparseSoftmaxCrossEntropy',
+ *   optimizer: () => ({ kind: 'adamw', learningRate: 5e-4 }),
+ *   data: () => textDataset('/data/train.jsonl', { tokenizer, sequenceLength: 256 }),
+ * });
+ */
+export async function fromPretrained(model: string | URL, options: PretrainedOptions = {}): Promise<PretrainedModel> {
+  rejectUnknownKeys('the second argument of fromPretrained', options, [
+    'revision',
+    'config',
+    'chatTemplate',
+    'addedTokens',
+  ]);
+  const name = String(model).startsWith('file:') ? fileURLToPath(model) : String(model);
+  const key = JSON.stringify([name, options]);
+  const opening = opened.get(key) ?? open(name, options);
+  opened.set(key, opening);
+  opening.catch(() => opened.delete(key));
+  return await opening;
+}
+
+async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
+  const { base, source, adapter, json, paths: published } = await openFiles(name, options.revision);
+  const throwMissing = (file: string): never => {
+    throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
+  };
+  const overridden = overriddenConfig(name, json ?? throwMissing('config.json'), options.config);
+  // A job that resumes from a checkpoint needs no weights in the cache.
+  if (needsWeights && base.unavailable === undefined) weightsFileOf(base);
+  checkCopiedFiles(name, published);
+
+  const { addedTokens = [], chatTemplate } = options;
+  const hasTokenizer = published.has('tokenizer.json');
+  if (!hasTokenizer && (chatTemplate !== undefined || addedTokens.length > 0)) throwMissing('tokenizer.json');
+  const template = chatTemplate === undefined ? undefined : await loadChatTemplate(chatTemplate);
+  const added =
+    addedTokens.length > 0 ? await withAddedTokens(published, overridden, addedTokens, template) : undefined;
+  const paths = added?.paths ?? published;
+  const trainableTokens = [...new Set([...(adapter?.tokenIds ?? []), ...(added?.ids ?? [])])];
+  const config = withRowsFor(trainableTokens, overridden);
+  const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
+  const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
+
+  const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
+  const packFiles = () => {
+    const contents = { ...Object.fromEntries(Array.from(paths.keys(), (file) => [file, read(file)])), ...changedFiles };
+    return Object.fromEntries(
+      Object.entries(contents).map(([file, each]) => [file, gzipSync(each).toString('base64')]),
+    );
+  };
+  const origin = {
+    source,
+    weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
+    ...((adapter !== undefined || added !== undefined) && { growsEmbeddings: true }),
+    trainableTokens,
+    hasKey: hasExperts(config.settings) ? await peekKeys(base) : undefined,
+  };
+  let files: Record<string, string> | undefined;
+  return {
+    config: config.settings,
+    isAdapter: adapter !== undefined,
+    get tokenizer() {
+      return tokenizer ?? throwMissing('tokenizer.json');
+    },
+    imageTransforms: ({ augment = false } = {}) => {
+      const processor = parseJson(name, 'preprocessor_config.json', read('preprocessor_config.json'));
+      return imageTransforms(name, processor, Number(config.settings['image_size']), augment);
+    },
+    build: (tf, buildOptions) => {
+      files ??= packFiles();
+      return buildModel(tf, config, { ...origin, files }, buildOptions);
+    },
+  };
+}
+
+const hasExperts = (settings: Json) => Object.keys(settings).some((key) => key.endsWith('_experts'));
+
+/** The small files of a whole model, or of an adapter together with its base model. */
+interface ModelFiles {
+  /** Has the weights of the whole model. */
+  base: Repository;
+  source: PretrainedSource;
+  adapter?: AdapterConfig;
+  /** Undefined if config.json is missing. */
+  json: Json | undefined;
+  /** Of the files that an export copies. */
+  paths: Paths;
+}
+
+async function openFiles(name: string, revision: string | undefined): Promise<ModelFiles> {
+  const repository = await openModelFiles(name, revision);
+  const { names, source } = repository;
+  // A folder with both is the base model into which an adapter was exported, unless it is named as that job's model.
+  const isWhole = weightsFiles.model.some((file) => names.includes(file)) && source.job === undefined;
+  if (isWhole || !names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
+
+  const adapter = parseAdapterConfig(name, (await readJson(name, repository, 'adapter_config.json'))!);
+  if (needsWeights && repository.unavailable === undefined) weightsFileOf(repository, 'adapter');
+  const base = await openBase(name, adapter.base);
+  const ownPaths = await fetchAll(repository, copiedFiles);
+  // The files of two tokenizers must not be mixed.
+  const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
+  // Hayate's adapters have the config that they were trained with, including its overrides and labels.
+  const trainedWith = await readJson(name, repository, 'base_config.json');
+  const baseFiles = baseFile.array().safeParse(lineageOf(trainedWith ?? {}).baseFiles).data;
+  return {
+    base: base.base,
+    source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
+    adapter,
+    json: trainedWith ?? base.json,
+    paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
+  };
+}
+
+async function openBase(adapter: string, { name, revision }: AdapterConfig['base']): Promise<ModelFiles> {
+  try {
+    return await wholeModelFiles(name, await openModelFiles(name, revision));
+  } catch (cause) {
+    if (!(cause instanceof ProgramError) || cause.code !== 'badWeights') throw cause;
+    const advice = 'make it available, or correct base_model_name_or_path in adapter_config.json';
+    throw modelError(adapter, `it is a LoRA adapter for ${name}, which cannot be opened: ${cause.message}`, advice);
+  }
+}
+
+async function wholeModelFiles(name: string, base: Repository): Promise<ModelFiles> {
+  const json = await readJson(name, base, 'config.json');
+  return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
+}
+
+/** The paths of those of `wanted` that exist. */
+async function fetchAll({ names, fetch }: Repository, wanted: readonly string[]): Promise<Paths> {
+  const present = wanted.filter((file) => names.includes(file));
+  return new Map((await fetch(present)).map((path, at) => [present[at]!, path]));
+}
+
+async function readJson(name: string, repository: Repository, file: string): Promise<Json | undefined> {
+  const path = (await fetchAll(repository, [file])).get(file);
+  return path === undefined ? undefined : parseJson(name, file, readConfined(path, maxBytesOf(file)));
+}
+
+function overriddenConfig(name: string, json: Json, overrides: Json = {}): ParsedConfig {
+  const config = parseConfig(name, withOverrides(json, overrides));
+  const problems = ineffectiveOverrides(overrides, config.settings, config.architecture.unusedSettings);
+  if (problems.length > 0) throw modelError(name, ...problems);
+  return config;
+}
+
+/** Raises `vocab_size` unless the embeddings have a row for each token. Many models have spare rows. */
+function withRowsFor(tokenIds: readonly number[], config: ParsedConfig): ParsedConfig {
+  const rows = tokenIds.reduce((count, id) => Math.max(count, id + 1), 0);
+  if (!(rows > Number(config.settings['vocab_size']))) return config;
+  return parseConfig(config.name, withOverrides(config.json, { vocab_size: rows }));
+}
+
+/** These files are copied into checkpoints and exports. Loading the tokenizer checks its own file. */
+function checkCopiedFiles(name: string, paths: Paths): void {
+  for (const [file, path] of paths) {
+    if (file === 'tokenizer.json') continue;
+    const content = readConfined(path, maxBytesOf(file));
+    const isSentencePiece = file === 'tokenizer.model' && content[0] === sentencePieceTag;
+    const isText = isUtf8(content) && !content.includes(0);
+    if (file.endsWith('.json')) parseJson(name, file, content);
+    else if (!isSentencePiece && !isText) throw modelError(name, `${file} is not a text file`);
+  }
+}

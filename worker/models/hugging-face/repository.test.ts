@@ -1,0 +1,129 @@
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, utimesSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { configVariable } from '@hayate/crds/worker-config.ts';
+import { override } from '../../engine/override.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import type { Env } from '../../io/hub/cache.ts';
+import { type DownloadProgress, openRepository } from './repository.ts';
+import { fixture } from './testing/fine-tune.ts';
+import { commit, HubServer } from './testing/hub-server.ts';
+
+describe('a model on the Hugging Face Hub', function () {
+  this.timeout(60_000);
+  const weights = readFileSync(fixture('llama/model.safetensors'));
+  let server: HubServer;
+  let env: { HF_HOME: string; HF_ENDPOINT: string };
+  beforeEach(async () => {
+    server = new HubServer(fixture('llama'));
+    env = { HF_HOME: mkdtempSync(join(tmpdir(), 'hayate-hub-')), HF_ENDPOINT: await server.listen() };
+  });
+  afterEach(() => {
+    server.close();
+    rmSync(env.HF_HOME, { recursive: true });
+  });
+  const cached = (...parts: string[]) => join(env.HF_HOME, 'hub/models--test--llama', ...parts);
+  const open = (changes: Env = {}, revision?: string) => openRepository('test/llama', revision, { ...env, ...changes });
+  async function download(changes?: Env): Promise<string> {
+    const [path = ''] = await (await open(changes)).fetch(['model.safetensors']);
+    assert.deepEqual(readFileSync(path), weights);
+    return path;
+  }
+
+  it('is downloaded once, with progress, into the layout of huggingface_hub', async () => {
+    const progress: DownloadProgress[] = [];
+    await (await open({}, 'refs/pr/1')).fetch(['model.safetensors'], (each) => progress.push(each));
+    assert.deepEqual(progress.at(-1), { bytes: weights.length, totalBytes: weights.length });
+    assert.equal(await download(), cached('snapshots', commit, 'model.safetensors'));
+    assert.match(readlinkSync(await download()), /^\.\.\/\.\.\/blobs\/[0-9a-f]{64}$/);
+    for (const ref of ['main', 'refs/pr/1']) assert.equal(readFileSync(cached('refs', ref), 'utf8'), commit);
+    assert.deepEqual(server.downloads, ['model.safetensors']);
+  });
+
+  it('comes from the cache if the Hub is unavailable', async () => {
+    await assert.rejects(download({ HF_HUB_OFFLINE: '1' }), DataUnavailableError);
+    await download();
+    server.close();
+    await download();
+    await assert.rejects((await open()).fetch(['config.json']), /test\/llama is not in the cache, and http/);
+  });
+
+  it('is cached in the temporary directory if the cache is not writable', async () => {
+    const path = await download({ HF_HUB_CACHE: '/dev/null/hub', TMPDIR: env.HF_HOME });
+    assert.ok(path.startsWith(join(env.HF_HOME, 'huggingface/hub')), path);
+  });
+
+  it('waits for the end of a rate limit, unless its weights are cached', async () => {
+    const { fetch } = await open();
+    await fetch(['config.json']);
+    const warnings: string[] = [];
+    server.limits.push(1);
+    using _console = override(console, { error: (message: string) => void warnings.push(message) });
+    assert.equal((await open({}, commit)).unavailable, undefined);
+    assert.match(warnings.join(), /^waiting 1 s for the rate limit .*; set HF_TOKEN/);
+    server.limits.push(1);
+    await fetch(['model.safetensors']);
+    await download();
+    server.limits.push(300);
+    await download();
+  });
+
+  it('is asked for again by a worker after a short outage', async () => {
+    const warnings: string[] = [];
+    using _console = override(console, { error: (message: string) => void warnings.push(message) });
+    server.failures = 1;
+    await assert.rejects(open(), /HTTP 503/);
+    server.failures = 1;
+    await download({ [configVariable]: '{}' });
+    assert.match(warnings.join(), /^retrying in 1 s: .*HTTP 503/);
+  });
+
+  it('needs a token if it is gated', async () => {
+    server.token = 'secret';
+    await assert.rejects(download(), /test\/llama is gated; request access at .*, and set HF_TOKEN/);
+    await assert.rejects(download({ HF_TOKEN: 'other' }), /check that HF_TOKEN may read it/);
+    await download({ HF_TOKEN: 'secret' });
+  });
+
+  it('refuses an unknown or malformed name or revision', async () => {
+    await assert.rejects(open({}, 'v2'), /test\/llama has no revision v2.*a folder's path starts with/);
+    await assert.rejects(open({}, '../model-files/x'), /is not a branch, tag or commit/);
+    await assert.rejects(openRepository('./model', undefined, env), /absolute path of a folder/);
+  });
+
+  it('survives a lost connection and concurrent downloads', async () => {
+    server.fault = (content, response) => response.write(content.subarray(0, 1000), () => response.destroy());
+    await Promise.all([download(), download(), download()]);
+    assert.equal(readdirSync(cached('blobs')).length, 1);
+  });
+
+  it('has its small files downloaded by one of the ranks that share a cache', async () => {
+    const repositories = await Promise.all([open(), open(), open()]);
+    await Promise.all(repositories.map(({ fetch }) => fetch(['config.json'])));
+    assert.deepEqual([server.downloads, readdirSync(cached('blobs')).length], [['config.json'], 1]);
+  });
+
+  it('never caches a corrupt download', async () => {
+    server.fault = (content, response) => response.end(content.fill(7, 3000, 3004));
+    await assert.rejects(download(), /model.safetensors has a wrong checksum/);
+    assert.deepEqual(readdirSync(cached('blobs')), []);
+    await download();
+  });
+
+  it('leaves a usable cache if the download is killed, and removes the remains later @integration', async () => {
+    server.fault = (content, response) => response.write(content.subarray(0, 1000));
+    const script = `const { openRepository } = await import('${import.meta.resolve('./repository.ts')}');
+      const { fetch } = await openRepository('test/llama', undefined, process.env);
+      await fetch(['model.safetensors'], () => process.kill(process.pid, 'SIGKILL'));`;
+    const child = spawn(process.execPath, ['--input-type=module', '-e', script], { env });
+    assert.deepEqual(await once(child, 'exit'), [null, 'SIGKILL']);
+    const [partial = ''] = readdirSync(cached('blobs'));
+    assert.match(partial, /\.incomplete$/);
+    utimesSync(cached('blobs', partial), 0, 0);
+    await download();
+    assert.equal(readdirSync(cached('blobs')).length, 1);
+  });
+});

@@ -1,0 +1,149 @@
+import { readdirSync, type Stats, statSync } from 'node:fs';
+import { basename, isAbsolute, join, resolve } from 'node:path';
+import { asUnavailable, DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { formatBytes } from '../../format.ts';
+import { type Env, HubCache } from '../../io/hub/cache.ts';
+import { HubClient } from '../../io/hub/client.ts';
+import { openPinned, pinRevision } from '../../io/hub/revisions.ts';
+import { confine } from '../../io/local-files.ts';
+import type { PretrainedSource } from '../../program/pretrained.ts';
+
+export interface DownloadProgress {
+  bytes: number;
+  totalBytes: number;
+}
+
+/** The files of a model, in a folder or at one commit on the Hub. */
+export interface Repository {
+  source: PretrainedSource;
+  names: readonly string[];
+  /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
+  weightsBytes?: number;
+  /** Set if the folder was described by another thread, which may be the only one that can read the weights. */
+  weightsDigest?: string;
+  /** Set if the Hub is unavailable, so that `names` has only the cached files. */
+  unavailable?: DataUnavailableError;
+  /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
+  fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
+  /** Set if `fetch` would download weights. Reads at most the first `bytes` of a file instead. */
+  readStart?: (name: string, bytes: number) => Promise<Buffer>;
+}
+
+const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
+
+export const isWeights = (name: string) => name.endsWith('.safetensors');
+
+/** One connection to a CDN does not fill the link of a GPU node. */
+const maxConcurrentDownloads = 4;
+
+/** All files but the weights are read into memory, and most are stored in every checkpoint. */
+export function maxBytesOf(name: string): number {
+  if (isWeights(name)) return Infinity;
+  // Gemma's has 4.5 MiB.
+  if (name === 'tokenizer.model') return 8 << 20;
+  return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
+}
+
+export function checkSize(file: string, bytes: number): void {
+  const maxBytes = maxBytesOf(basename(file));
+  if (bytes > maxBytes) throw invalid(`${file} is larger than ${formatBytes(maxBytes)}; check that it is a model's`);
+}
+
+function checked(file: string): string {
+  let stats: Stats;
+  try {
+    stats = statSync(confine(file));
+  } catch (cause) {
+    throw asUnavailable(file, cause) ?? invalid(`cannot read the model: ${(cause as Error).message}`, cause);
+  }
+  if (!stats.isFile()) throw invalid(`${file} is not a regular file`);
+  checkSize(file, stats.size);
+  return file;
+}
+
+/** @param name an absolute path, or `owner/name` */
+export async function openRepository(name: string, revision: string | undefined, env: Env): Promise<Repository> {
+  if (isAbsolute(name)) {
+    if (revision !== undefined) throw invalid(`${name} is a folder, which has no revisions; remove revision`);
+    return openFolder(resolve(name));
+  }
+  if (!/^\w[\w.-]*(\/\w[\w.-]*)?$/.test(name))
+    throw invalid(
+      `${name} is not a model; give owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the absolute path of a folder`,
+    );
+  if (revision !== undefined && !/^\w[\w.-]*(\/\w[\w.-]*)*$/.test(revision))
+    throw invalid(`revision ${revision} is not a branch, tag or commit`);
+  const open = (at: string, movedTo?: string) =>
+    openHub(name, at, env).catch((cause: unknown) => {
+      if (!(cause instanceof ProgramError) || movedTo === undefined) throw cause;
+      const problem = `this job uses commit ${at} of ${name}, which is gone from the Hub, where ${revision ?? 'main'} is now ${movedTo}; restore that commit, or start a new job without checkpoint.resumeFrom`;
+      throw invalid(problem, cause);
+    });
+  return await openPinned(name, revision ?? 'main', pinRevision, open, ({ source }) => source.commit);
+}
+
+function openFolder(folder: string): Repository {
+  try {
+    const fetch = async (wanted: readonly string[]) => wanted.map((name) => checked(join(folder, name)));
+    const names = readdirSync(folder);
+    const sizeOf = (name: string) => statSync(join(folder, name), { throwIfNoEntry: false })?.size ?? 0;
+    const weightsBytes = names.filter(isWeights).reduce((sum, name) => sum + sizeOf(name), 0);
+    return { source: { name: folder }, names, weightsBytes, fetch };
+  } catch (cause) {
+    throw invalid(`cannot read the model folder: ${(cause as Error).message}`, cause);
+  }
+}
+
+async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
+  const cache = new HubCache(model, env);
+  const client = new HubClient('model', model, env);
+  // Without weights, the cache may be one that another rank is filling, or one from which no job can start.
+  const cached = cache.commitOf(revision);
+  const isCached = cached !== undefined && cache.list(cached).some(isWeights);
+  const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
+    if (error instanceof DataUnavailableError) return error;
+    throw error;
+  });
+  if (listing instanceof DataUnavailableError) return openCached(model, cache, revision, listing);
+  const { commit, files } = listing;
+  const fetch: Repository['fetch'] = async (names, onProgress) => {
+    const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
+    for (const file of missing) checkSize(`${model}/${file.name}`, file.bytes);
+    const totalBytes = missing.reduce((sum, file) => sum + file.bytes, 0);
+    let bytes = 0;
+    const onBytes = (received: number) => {
+      bytes += received;
+      onProgress?.({ bytes, totalBytes });
+    };
+    const queue = missing.values();
+    const download = async () => {
+      for (const file of queue) await cache.add(commit, file, client.download(commit, file.name, onBytes));
+    };
+    await Promise.all(Array.from({ length: names.every(isWeights) ? maxConcurrentDownloads : 1 }, download));
+    if (bytes < totalBytes) onBytes(totalBytes - bytes);
+    await cache.setCommit(revision, commit);
+    return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
+  };
+  const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
+  const names = files.map(({ name }) => name);
+  const readStart = async (name: string, bytes: number) =>
+    Buffer.concat(await Array.fromAsync(client.download(commit, name, () => {}, bytes)));
+  const mayDownload = names.some((name) => isWeights(name) && cache.find(commit, name) === undefined);
+  return { source: { name: model, commit }, names, weightsBytes, fetch, ...(mayDownload && { readStart }) };
+}
+
+function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {
+  const commit = cache.commitOf(revision);
+  if (commit === undefined) throw unavailable;
+  const fetch = async (names: readonly string[]) => cachedPaths(cache, commit, names, () => unavailable);
+  return { source: { name: model, commit }, names: cache.list(commit), unavailable, fetch };
+}
+
+function cachedPaths(cache: HubCache, commit: string, names: readonly string[], missing: (name: string) => Error) {
+  return names.map((name) => {
+    const path = cache.find(commit, name);
+    if (path === undefined) throw missing(name);
+    return checked(path);
+  });
+}

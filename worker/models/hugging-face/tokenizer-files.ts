@@ -1,0 +1,190 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { openFile } from '../../data/shards/files.ts';
+import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { maxTokenizerValues, openTokenizer, sourceOf } from '../../data/text/tokenizer.ts';
+import { configured, type TokenizerConfig, type TokenizerJson } from '../../data/text/tokenizer-config.ts';
+import { readAtMost } from '../../io/http.ts';
+import { parseBoundedJson } from '../../io/json.ts';
+import { readConfined } from '../../io/local-files.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
+import { openModelFiles, storeFiles } from './model-source.ts';
+import { maxBytesOf } from './repository.ts';
+
+/** The paths of a model's files, by name. */
+export type Paths = ReadonlyMap<string, string>;
+
+const templateFile = 'chat_template.jinja';
+const configFile = 'tokenizer_config.json';
+/** Older processors of multimodal models have their own copy of the template. */
+const processorTemplateFile = 'chat_template.json';
+const generationFile = 'generation_config.json';
+
+const read = (paths: Paths, file: string) => readConfined(paths.get(file)!, maxBytesOf(file));
+const readJson = (model: string, paths: Paths, file: string) =>
+  paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
+
+/**
+ * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. One that the
+ * chat template writes is special, so that it can end a turn.
+ * @returns the files with the tokens, and the ids of the tokens
+ */
+export async function withAddedTokens(
+  paths: Paths,
+  model: ParsedConfig,
+  tokens: readonly string[],
+  givenTemplate: string | undefined,
+): Promise<{ paths: Paths; ids: number[] }> {
+  const config = readJson(model.name, paths, configFile);
+  const template = givenTemplate ?? templateOf(paths, config) ?? '';
+  // Opening it checks the file.
+  const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
+  const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
+  const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
+  let nextId = tokenizer.vocabSize;
+  const idOf = (token: string) => {
+    try {
+      return tokenizer.tokenToId(token);
+    } catch {
+      return nextId++;
+    }
+  };
+  const ids = [...new Set(tokens)].map((content) => {
+    const id = idOf(content);
+    if (!added.some((each) => each.id === id)) added.push({ id, content, special: template.includes(content) });
+    return id;
+  });
+  const defaults = { single_word: false, lstrip: false, rstrip: false, normalized: false, special: false };
+  const complete = added.map((token) => ({ ...defaults, ...token })).toSorted((a, b) => a.id - b.id);
+  const changed = new Map([['tokenizer.json', JSON.stringify({ ...json, added_tokens: complete })]]);
+  if ('added_tokens_decoder' in config) {
+    const decoder = Object.fromEntries(complete.map(({ id, ...token }) => [id, token]));
+    changed.set(configFile, `${JSON.stringify({ ...config, added_tokens_decoder: decoder }, null, 2)}\n`);
+  }
+  return { paths: new Map([...paths, ...(await storeFiles(changed))]), ids };
+}
+
+/** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
+export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Promise<Tokenizer> {
+  const { name, settings } = model;
+  const config = readJson(name, paths, configFile);
+  const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
+  const rows = Number(settings['vocab_size']);
+  // Gemma 3 1B has no row for its image token. As in transformers, such a token fails only if the data has it.
+  let needed = tokenizer.vocabSize;
+  while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
+  if (needed > rows) {
+    const problem = `the tokenizer has ${tokenizer.vocabSize} tokens, but the embedding has only ${rows} (vocab_size)`;
+    throw modelError(
+      name,
+      `${problem}; call resize_token_embeddings of transformers, and save the model again, or for an adapter set config: { vocab_size: ${tokenizer.vocabSize} }`,
+    );
+  }
+  const eosToken = tokenizer.specialTokens?.['eos_token'];
+  const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
+  const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
+  const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? settings.eos_token_id].flat();
+  return {
+    ...tokenizer,
+    vocabSize: needed,
+    stopTokenIds: [...new Set(stops.filter((id) => typeof id === 'number'))],
+    ...(typeof eosTokenId === 'number' && { eosTokenId }),
+    ...(chatTemplate !== undefined && { chatTemplate }),
+  };
+}
+
+/**
+ * The tokenizer with its chat template replaced, if one is given, and the files that differ in an export. A server must
+ * stop at every token with which training ends a text or a turn, which a base model's generation config often lacks.
+ */
+export function withChatTemplate(
+  { name, json }: ParsedConfig,
+  paths: Paths,
+  own: Tokenizer,
+  given: string | undefined,
+) {
+  const chatTemplate = given ?? own.chatTemplate;
+  const stopTokenIds = [...new Set([...(own.stopTokenIds ?? []), ...endOfTurn(own, chatTemplate)])];
+  const published = [readJson(name, paths, generationFile), paths.has(generationFile) ? {} : json];
+  const isStopping = stopTokenIds.every((id) => published.flatMap((each) => each['eos_token_id']).includes(id));
+  const changed = (file: string, settings: Json) =>
+    `${JSON.stringify({ ...readJson(name, paths, file), ...settings }, null, 2)}\n`;
+  const changedFiles: Record<string, string> = {
+    // Readers from before transformers 4.47 look only in the config.
+    ...(given !== undefined && { [templateFile]: given, [configFile]: changed(configFile, { chat_template: given }) }),
+    ...(given !== undefined &&
+      paths.has(processorTemplateFile) && {
+        [processorTemplateFile]: changed(processorTemplateFile, { chat_template: given }),
+      }),
+    ...(!isStopping && { [generationFile]: changed(generationFile, { eos_token_id: stopTokenIds }) }),
+  };
+  return { tokenizer: { ...own, ...(chatTemplate !== undefined && { chatTemplate }), stopTokenIds }, changedFiles };
+}
+
+function endOfTurn(tokenizer: Tokenizer, chatTemplate: string | undefined): number[] {
+  try {
+    return chatTemplate === undefined ? [] : [new ChatTemplate(chatTemplate, tokenizer).endOfTurn() ?? []].flat();
+  } catch {
+    // Rendering the data reports the template's errors, with the row.
+    return [];
+  }
+}
+
+function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): TokenizerConfig {
+  const { chat_template: _, fix_mistral_regex, ...own } = readJson(name, paths, configFile);
+  const readLegacy = (file: string) => ('added_tokens_decoder' in own ? {} : readJson(name, paths, file));
+  const modelType = String(json['model_type']);
+  // Files that transformers 5 wrote need no correction.
+  const mayNeedFix =
+    /^(mistral3?|ministral)$/.test(modelType) && !/^[5-9]\./.test(String(json['transformers_version']));
+  return {
+    className: classNameOf(modelType, own['tokenizer_class'] ?? json['tokenizer_class']),
+    settings: { ...own, ...readLegacy('special_tokens_map.json'), ...(mayNeedFix && { fix_mistral_regex }) },
+    legacyTokens: readLegacy('added_tokens.json'),
+  };
+}
+
+/** The class for each model type. It is `forced` if `AutoTokenizer` ignores the one that the model names. */
+const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'forced'][] = [
+  [/^(mistral|ministral|mixtral|granite|phi3|phimoe|olmo[23])/, 'TokenizersBackend', 'forced'],
+  [/^qwen2$/, 'Qwen2Tokenizer', 'forced'],
+  [/^qwen3_5(_moe|_moe_text)?$/, 'Qwen3_5Tokenizer', 'forced'],
+  [/^qwen3_5/, 'Qwen3_5Tokenizer'],
+  [/^qwen[23]/, 'Qwen2Tokenizer'],
+  [/^gemma([23]|$)/, 'GemmaTokenizer'],
+  [/^(gpt2|phi)$/, 'GPT2Tokenizer'],
+  [/^bert$/, 'BertTokenizer'],
+];
+
+function classNameOf(modelType: string, named: unknown): string {
+  const [, registered = 'TokenizersBackend', forced] = registeredClasses.find(([types]) => types.test(modelType)) ?? [];
+  return typeof named === 'string' && !forced ? named.replace(/Fast$/, '') : registered;
+}
+
+function templateOf(paths: Paths, { chat_template: given }: Json): string | undefined {
+  if (paths.has(templateFile)) return String(read(paths, templateFile));
+  if (!Array.isArray(given)) return typeof given === 'string' ? given : undefined;
+  const [plain, withTools] = ['default', 'tool_use'].map((name) => {
+    const template: unknown = given.find((each) => isObject(each) && each['name'] === name)?.template;
+    return typeof template === 'string' ? template : undefined;
+  });
+  if (plain === undefined || withTools === undefined) return plain;
+  // transformers chooses between the two for each chat. The line breaks and empty strings keep their white space.
+  const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
+  return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
+}
+
+/**
+ * Reads a chat template, like `chat_template_path` of TRL.
+ * @param location the path or URL of a `.jinja` file, or another model
+ */
+export async function loadChatTemplate(location: string): Promise<string> {
+  if (/\.(jinja2?|j2)($|\?)/.test(location))
+    return String(await readAtMost(openFile(location).stream(), maxBytesOf(templateFile)));
+  const repository = await openModelFiles(location);
+  const names = [templateFile, configFile].filter((file) => repository.names.includes(file));
+  const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at]!, path]));
+  const template = templateOf(paths, readJson(location, paths, configFile));
+  if (template !== undefined) return template;
+  throw modelError(location, 'it has no chat template; set chatTemplate to an Instruct model or a .jinja file');
+}

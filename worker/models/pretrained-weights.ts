@@ -1,0 +1,79 @@
+import { type EarlierModelRequest, finishedModel, jobIn } from '../checkpoint/earlier-model.ts';
+import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import { ProgramError } from '../errors/program-error.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
+import { joinLocation } from '../io/storage/location.ts';
+import { defaultStorage } from '../io/storage/open-storage.ts';
+import { type ModelLocation, type PretrainedSource, quantizedShapes } from '../program/pretrained.ts';
+import { matchWeights, type WeightMatch } from './files/initial-weights.ts';
+import { matchQuantized } from './files/quantized-weights.ts';
+import { readWeights } from './files/read-weights.ts';
+import { baseOpener } from './hugging-face/base-model.ts';
+import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from './hugging-face/load-weights.ts';
+import type { DownloadProgress } from './hugging-face/repository.ts';
+import { isOfExperts, isOfRouter } from './hugging-face/state-dict.ts';
+
+/** Says which weights of a Hugging Face model LoRA trains. Empty without LoRA. */
+export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): string[] {
+  if (pretrained?.adapterConfig === undefined) return [];
+  const listed = (setting: string) => (pretrained.adapterConfig![setting] ?? []) as string[];
+  const shortName = (name: string) => /(\w*experts?\.)?\w+$/.exec(name.replace(/\.weight$/, ''))![0];
+  const shortNames = (names: string[]) => new Set(names.map(shortName));
+  const adapted = [...shortNames([...listed('target_modules'), ...listed('target_parameters')])];
+  const saved = [...shortNames(listed('modules_to_save'))].map((name) => `all of ${name}`);
+  const trained = `LoRA trains ${[...adapted, ...saved].join(', ')}`;
+  const adaptedWeights = pretrained.weights.map(({ adapts = '' }) => ({ name: adapts }));
+  if (!pretrained.weights.some(isOfExperts)) return [trained];
+  const frozenRouters = adaptedWeights.some(isOfRouter) ? undefined : 'the routers';
+  const frozenExperts = frozenRouters === undefined ? 'the experts' : 'the experts and their routers';
+  const frozen = adaptedWeights.some(isOfExperts) ? frozenRouters : frozenExperts;
+  return [frozen === undefined ? trained : `${trained}; ${frozen} are frozen`];
+}
+
+/** Context for resolving the path or job name in `initialWeights`. */
+export interface WeightSourceContext {
+  /** Base directory for relative paths. */
+  program: string;
+  /** For `job:NAME`. */
+  earlier: EarlierModelRequest;
+}
+
+/** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
+export async function matchPretrainedWeights(
+  { source, context }: { source: string; context: WeightSourceContext },
+  layout: StateLayout,
+  { weights, pretrained }: SavedModel,
+  onDownload?: (progress: DownloadProgress) => void,
+): Promise<WeightMatch> {
+  const quantized = quantizedShapes(pretrained);
+  if (pretrained?.source?.name === source) {
+    const stateDict = await openStateDict(pretrained.source);
+    const adapter = await openAdapter(pretrained);
+    const match = (each: StateLayout) => matchStateDict(source, each, pretrained, stateDict, adapter);
+    const found = await matchQuantized(layout, quantized, match);
+    const unused = [...found.unused, ...(await unusedAdapter(pretrained.source))];
+    return { ...found, unused, origin: describeOrigin(pretrained.source) };
+  }
+  const job = jobIn(source);
+  const location = job === undefined ? source : await exportedWeights(job, context.earlier);
+  const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
+  // Those of a checkpoint may be quantized already.
+  for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
+  return await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
+}
+
+function describeOrigin({ adapter, ...base }: PretrainedSource): string {
+  const nameOf = ({ name, job }: ModelLocation) => (job === undefined ? name : `job:${job}`);
+  return adapter === undefined ? nameOf(base) : `${nameOf(base)} and the adapter of ${nameOf(adapter)}`;
+}
+
+/** The file with the weights of an earlier job's model. Throws ProgramError if there is none. */
+async function exportedWeights(name: string, request: EarlierModelRequest): Promise<string> {
+  const refusal = (why: string) => new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
+  const found = await finishedModel(name, request, defaultStorage);
+  if ('problem' in found) throw refusal(found.problem);
+  const files = await defaultStorage.list(found.location);
+  if (files.includes('config.json') || files.includes('adapter_config.json'))
+    throw refusal(`that job has exported a Hugging Face model; load it with fromPretrained('job:${name}')`);
+  return joinLocation(found.location, 'model.safetensors');
+}

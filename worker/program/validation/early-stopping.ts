@@ -1,0 +1,73 @@
+import { z } from 'zod';
+import type { Monitor } from './monitor.ts';
+
+const observation = z.object({ step: z.int(), value: z.number() });
+
+/** Early-stopping state. It is stored in checkpoints, so that a resumed run stops at the same step. */
+export const earlyStopping = z.object({
+  /** The monitored metric. */
+  metric: z.string(),
+  /** Step of the latest validation. */
+  step: z.int(),
+  best: observation,
+  /** The last improvement by more than `minDelta`. */
+  lastImprovement: observation,
+  /** Validations since that improvement. */
+  waited: z.int(),
+});
+export type EarlyStoppingState = z.output<typeof earlyStopping>;
+
+export interface EarlyStoppingUpdate {
+  earlyStopping: EarlyStoppingState;
+  isBest: boolean;
+  /** Set if training should stop. It completes the message `stopped early after step 20: `. */
+  stopReason: string | undefined;
+}
+
+/** Applies a validation result. A step that a resumed run validates again leaves the state unchanged. */
+export function updateEarlyStopping(
+  before: EarlyStoppingState | undefined,
+  found: z.output<typeof observation>,
+  monitor: Monitor,
+): EarlyStoppingUpdate {
+  const known = before?.metric === monitor.metric ? before : undefined;
+  const earlyStopping = known !== undefined && found.step <= known.step ? known : after(known, found, monitor);
+  return {
+    earlyStopping,
+    isBest: earlyStopping.best.step === found.step,
+    stopReason: stopReasonOf(earlyStopping, monitor),
+  };
+}
+
+function after(
+  before: EarlyStoppingState | undefined,
+  found: z.output<typeof observation>,
+  { metric, mode, minDelta }: Monitor,
+): EarlyStoppingState {
+  const { step, value } = found;
+  if (before === undefined) return { metric, step, best: found, lastImprovement: found, waited: 0 };
+  const gain = (than: number) => (mode === 'max' ? value - than : than - value);
+  const isImprovement = gain(before.lastImprovement.value) > minDelta;
+  return {
+    metric,
+    step,
+    best: gain(before.best.value) > 0 ? found : before.best,
+    lastImprovement: isImprovement ? found : before.lastImprovement,
+    waited: isImprovement ? 0 : before.waited + 1,
+  };
+}
+
+function stopReasonOf(
+  { metric, lastImprovement, waited }: EarlyStoppingState,
+  { patience }: Monitor,
+): string | undefined {
+  if (patience === undefined || waited < patience) return undefined;
+  const value = Number(lastImprovement.value.toPrecision(4));
+  return `${metric} on validation samples has not improved since step ${lastImprovement.step}, when it was ${value}`;
+}
+
+/** The group's decision after a validation. */
+export interface ValidationOutcome {
+  isBest: boolean;
+  stopReason?: string | undefined;
+}
