@@ -2,7 +2,6 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import path from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import type { Site } from '../cluster/nodes/site.ts';
 import type { Outcome, Scenario } from '../cluster/nodes/trial.ts';
@@ -77,12 +76,11 @@ async function measureSoak(site: Site, seeds: number[], minutes: number, report:
   const { runSoakReference, soak } = await import('../cluster/nodes/soak.ts');
   const reference = await runSoakReference(site, minutes);
   console.error(`undisturbed: loss ${reference.progress?.loss}, weights ${reference.progress?.weightsDigest}`);
-  // The seeds share the cores, so their first starts, which compile, do not coincide.
-  const soakLater = (seed: number, index: number) =>
-    sleep(60_000 * index).then(() => soak(site, seed, minutes, reference));
-  const outcomes = await Promise.all(seeds.map(soakLater));
-  for (const outcome of outcomes.flat()) {
-    const { faults, attempts, goodput, loss, weightsDigest } = outcome;
-    report(outcome, { faults, attempts, goodput: Number(goodput.toFixed(2)), loss, weightsDigest });
+  // One seed at a time: the restarts of three saturate two cores, and no job then trains between its faults.
+  for (const seed of seeds) {
+    for (const outcome of await soak(site, seed, minutes, reference)) {
+      const { faults, attempts, goodput, loss, weightsDigest } = outcome;
+      report(outcome, { faults, attempts, goodput: Number(goodput.toFixed(2)), loss, weightsDigest });
+    }
   }
 }

@@ -33,22 +33,23 @@ describe('persistence across pods and jobs @e2e', function () {
     const pods = () => cluster.client.list(podResource, { namespace: 'default' });
     while ((await pods()).items.length > 0) await sleep(50);
     const before = (await jobOf(cluster, 'unseen')).status;
-    // The status that an operator would find after being down since the workers started.
+    // The status that an operator would find after being down since the workers started. It has a later attempt, since
+    // this operator remembers that the first has succeeded.
     const conditions = before?.conditions?.map((condition) => ({
       ...condition,
       status: condition.type === 'Accepted' || condition.type === 'Running' ? 'True' : 'False',
     }));
     const workers = { ...before?.workers, created: 1, ready: 1, succeeded: 0, summary: '1/1' };
     const unknown = { completionTime: null, progress: null, checkpoint: null };
-    const status = { ...before, phase: 'Running', conditions, workers, ...unknown };
+    const status = { ...before, attempt: 2, phase: 'Running', conditions, workers, ...unknown };
     await cluster.client.patchStatus(jobs, 'default', 'unseen', { status });
-    const after = await waitForJob(cluster, 'unseen', (job) => isFinished(job) && job.status?.attempt === 2, 60_000);
+    const after = await waitForJob(cluster, 'unseen', (job) => isFinished(job) && job.status?.attempt === 3, 60_000);
     assert.equal(after.status?.phase, 'Succeeded', JSON.stringify(after.status));
     const { time: _, ...result } = after.status.progress ?? {};
     assert.deepEqual({ ...result, time: before?.progress?.time }, before?.progress);
     assert.deepEqual(after.status.checkpoint, before?.checkpoint);
     const [log = ''] = readdirSync(path.join(cluster.directory, 'logs')).filter((name) =>
-      name.includes('unseen-w0-a2'),
+      name.includes('unseen-w0-a3'),
     );
     assert.match(
       readFileSync(path.join(cluster.directory, 'logs', log), 'utf8'),

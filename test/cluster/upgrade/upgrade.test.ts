@@ -9,8 +9,8 @@ import { nodeBinaries } from '../binaries.ts';
 import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
 
-/** The commit of the previous minor version, 0.3. */
-const previous = 'c46e2a48a308115440cc87b3a9537cfe112cf5da';
+/** The commit of the previous minor version, 0.4. */
+const previous = '766b0858614dc67d94985ae7f63cc922e3ed5dc6';
 const root = path.resolve(import.meta.dirname, '../../..');
 
 describe('an upgrade from the previous minor version @long @linux', () => {

@@ -55,8 +55,7 @@ for (const [name, image] of Object.entries(images)) {
   const spec = {
     workers: { replicas: 2, template: { spec: { containers: [{ name: 'worker', image }] } } },
     training: { program: { configMap: { name: 'programs' }, module: 'paced.js' }, globalBatchSize: 8, steps },
-    // The new CRD prunes ttlSecondsAfterDeleted from the stored jobs, which must not restart them.
-    checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints', ttlSecondsAfterDeleted: 3600 },
+    checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints' },
   };
   await createJob({ client }, mnistJob(name, spec));
 }
