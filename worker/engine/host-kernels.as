@@ -1,5 +1,8 @@
 // AssemblyScript. The inner loops of host-kernels.ts. Counts are multiples of 8, so that no loop has a scalar tail.
 
+export { quantize, dequantize } from './nf4';
+export { transposeWords, transposeHalves } from './transpose';
+
 export function fromBfloat16(halves: usize, values: usize, count: u32): void {
   for (const end = halves + 2 * count; halves < end; halves += 8, values += 16)
     v128.store(values, i32x4.shl(v128.load16x4_u(halves), 16));

@@ -7,6 +7,8 @@ import { hostKernelsWasm } from './generated/host-kernels.ts';
  */
 
 type Round = (values: number, halves: number, count: number, random: number) => void;
+type Nf4Kernel = (values: number, blocks: number, table: number, maxima: number, codes: number) => void;
+type TransposeTile = (source: number, rows: number, columns: number, pitchBytes: number, target: number) => void;
 
 interface Kernels {
   memory: { buffer: ArrayBuffer; grow: (pages: number) => void };
@@ -14,6 +16,10 @@ interface Kernels {
   randomBits: (values: number, bits: number, count: number, seed: number) => void;
   toBfloat16: Round;
   toFloat16: Round;
+  quantize: Nf4Kernel;
+  dequantize: Nf4Kernel;
+  transposeWords: TransposeTile;
+  transposeHalves: TransposeTile;
   addLowRank: (
     values: number,
     left: number,
@@ -31,12 +37,12 @@ declare const WebAssembly: {
   Instance: new (module: object) => { exports: Kernels };
 };
 
-const pageBytes = 65_536;
+export const pageBytes = 65_536;
 const tileElements = 4096;
 let instance: Kernels | undefined;
 
-/** The kernels of this thread, with at least `bytes` of memory. */
-function kernelsWith(bytes: number): Kernels {
+/** The kernels of this thread, with at least `bytes` of memory. Its contents and views last until the next call. */
+export function kernelsWith(bytes: number): Kernels {
   instance ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(hostKernelsWasm, 'base64'))).exports;
   const missingBytes = bytes - instance.memory.buffer.byteLength;
   if (missingBytes > 0) instance.memory.grow(Math.ceil(missingBytes / pageBytes));

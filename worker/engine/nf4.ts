@@ -1,4 +1,4 @@
-import { nf4Wasm } from './generated/nf4.ts';
+import { kernelsWith, pageBytes } from './host-kernels.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
@@ -42,25 +42,12 @@ export function nf4Runs(elements: number, first: number, end: number): { from: n
   ];
 }
 
-interface Kernel {
-  memory: { buffer: ArrayBuffer };
-  quantize: (values: number, blocks: number, midpoints: number, maxima: number, codes: number) => void;
-  dequantize: (values: number, blocks: number, levels: number, maxima: number, codes: number) => void;
-}
-
-/** Node's type declarations lack it. */
-declare const WebAssembly: {
-  Module: new (bytes: Uint8Array) => object;
-  Instance: new (module: object) => { exports: Kernel };
-};
-
-let kernel: Kernel | undefined;
-/** They fit into the kernel's one page of memory. */
+/** They fit into one page of memory. */
 const blocksPerCall = 128;
 
 /** The kernel, and views of its memory. `table` is copied to `tableAt`. */
 function kernelWith(table: Float32Array) {
-  kernel ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(nf4Wasm, 'base64'))).exports;
+  const kernel = kernelsWith(pageBytes);
   const { buffer } = kernel.memory;
   const floats = new Float32Array(buffer, 0, blocksPerCall * nf4BlockSize);
   const maxima = new Uint32Array(buffer, floats.byteLength, blocksPerCall);

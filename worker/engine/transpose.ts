@@ -1,21 +1,6 @@
-import { transposeWasm } from './generated/transpose.ts';
+import { kernelsWith } from './host-kernels.ts';
 import { type Floats, floatsLike } from './tensor.ts';
 
-type TransposeTile = (source: number, rows: number, columns: number, pitchBytes: number, target: number) => void;
-
-interface Kernel {
-  memory: { buffer: ArrayBuffer };
-  transposeWords: TransposeTile;
-  transposeHalves: TransposeTile;
-}
-
-/** Node's type declarations lack it. */
-declare const WebAssembly: {
-  Module: new (bytes: Uint8Array) => object;
-  Instance: new (module: object) => { exports: Kernel };
-};
-
-let kernel: Kernel | undefined;
 /** Rows and columns of a tile. The kernel's memory holds two tiles of float32. */
 const side = 512;
 /** The distance between the rows of a tile. A power of two would put a whole column into one set of the cache. */
@@ -28,7 +13,7 @@ export function transposeMatrix<T extends Floats>(
   transposed = floatsLike(values, values.length),
   window = 1,
 ): T {
-  kernel ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(transposeWasm, 'base64'))).exports;
+  const kernel = kernelsWith(2 * side * pitch * Float32Array.BYTES_PER_ELEMENT);
   const isBfloat16 = values instanceof Uint16Array;
   const transposeTile = isBfloat16 ? kernel.transposeHalves : kernel.transposeWords;
   const memory = isBfloat16 ? new Uint16Array(kernel.memory.buffer) : new Float32Array(kernel.memory.buffer);

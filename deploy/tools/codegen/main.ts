@@ -20,8 +20,6 @@ const stale = [
     '--importMemory --sharedMemory --maximumMemory 65536 --enable simd,threads,bulk-memory',
   ),
   await kernel('worker/engine/host-kernels.as', 'hostKernelsWasm', '--initialMemory 1 --enable simd'),
-  await kernel('worker/engine/nf4.as', 'nf4Wasm', '--initialMemory 1 --enable simd'),
-  await kernel('worker/engine/transpose.as', 'transposeWasm', '--initialMemory 34 --enable simd'),
 ].filter(([file, text]) => readOptional(path.join(root, file)) !== text);
 
 if (!process.argv.includes('--check')) {
@@ -60,12 +58,12 @@ function protocols(): (readonly [string, string])[] {
 /** Embeds a kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
 async function kernel(file: string, variable: string, flags: string): Promise<readonly [string, string]> {
   const { dir, name, base } = path.parse(file);
-  const source = readFileSync(path.join(root, file), 'utf8');
+
   let binary: Uint8Array | undefined;
   const { error } = await compile(
     `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' '),
     {
-      readFile: (read) => (read === `${name}.ts` ? source : null),
+      readFile: (read) => readOptional(path.join(root, dir, read.replace(/\.ts$/, '.as'))) ?? null,
       writeFile: (written, contents) => {
         if (written === `${name}.wasm` && typeof contents !== 'string') binary = contents;
       },
