@@ -4,8 +4,8 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
+import { roundToHalves } from '../../worker/engine/host-kernels.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
-import { toBfloat16 } from '../../worker/engine/xla/bfloat16.ts';
 import { loadModel } from '../../worker/inspect/model.ts';
 import { S3Storage } from '../../worker/io/storage/s3.ts';
 import { startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
@@ -41,7 +41,7 @@ function writeLlama(folder: string, width: number, layers: number, storedType: '
     tensors.map((tensor) => ({ ...tensor, storedType })),
     {},
   );
-  const data = byteChunks(storedType === 'BF16' ? toBfloat16(values) : values);
+  const data = byteChunks(storedType === 'BF16' ? roundToHalves(values, 'bfloat16') : values);
   mkdirSync(folder, { recursive: true });
   writeFileSync(`${folder}/config.json`, JSON.stringify(config));
   writeFileSync(`${folder}/model.safetensors`, Buffer.concat([header, ...data]));

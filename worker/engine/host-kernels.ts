@@ -58,7 +58,10 @@ function conversionTiles() {
 }
 
 /** Returns the start of `target`. */
-export function widenBfloat16(halves: Uint16Array, target: Float32Array): Float32Array {
+export function widenBfloat16(
+  halves: Uint16Array,
+  target: Float32Array = new Float32Array(halves.length),
+): Float32Array {
   const { kernels, floats, bits } = conversionTiles();
   for (let first = 0; first < halves.length; first += tileElements) {
     const part = halves.subarray(first, first + tileElements);

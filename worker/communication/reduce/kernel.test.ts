@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { fillLocalGradient, treeSum } from '../../../test/bench/allreduce/reference.ts';
-import { fromBfloat16, toBfloat16 } from '../../engine/xla/bfloat16.ts';
+import { roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
 import { type SumTree, sumTree } from '../testing/tree.ts';
 import { createKernel, scratchBytes, sharedMemory } from './kernel.ts';
 
@@ -79,12 +79,15 @@ describe('tree sum kernel', () => {
           const parts = Array.from({ length: count }, (_, rank) => {
             const part = new Float32Array(2 * words);
             fillLocalGradient(part, rank, seed, 0);
-            return toBfloat16(part.with(seed % part.length, special));
+            return roundToHalves(part.with(seed % part.length, special), 'bfloat16');
           });
           const added = (tree: SumTree): Uint16Array => {
             if (typeof tree === 'number') return parts[tree]!;
-            const [left, right] = tree.map((each) => fromBfloat16(added(each)));
-            return toBfloat16(left!.map((value, at) => value + right![at]!));
+            const [left, right] = tree.map((each) => widenBfloat16(added(each)));
+            return roundToHalves(
+              left!.map((value, at) => value + right![at]!),
+              'bfloat16',
+            );
           };
           const expected = added(sumTree(count));
           const { sum, isFinite } = sumAndCheck(
@@ -92,7 +95,7 @@ describe('tree sum kernel', () => {
             0,
             true,
           );
-          assert.equal(isFinite, fromBfloat16(expected).every(Number.isFinite));
+          assert.equal(isFinite, widenBfloat16(expected).every(Number.isFinite));
           if (isFinite) assert.deepEqual(new Uint16Array(sum.buffer), expected);
         },
       ),

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import type { Computation } from '../computation.ts';
 import { type CompileProgress, type EngineSettings, type ExecutableStore, segmentKernel } from '../engine.ts';
+import { roundToHalves, widenBfloat16 } from '../host-kernels.ts';
 import { withCompiledUpdates } from '../testing/compiled-updates.ts';
 import { engineContract } from '../testing/engine-contract.ts';
 import { openTestEngine } from '../testing/test-engines.ts';
-import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import { precisionProblem } from './open.ts';
 
 const matrix = { shape: [2, 2], type: 'f32' } as const;
@@ -93,7 +93,10 @@ describe('bfloat16', () => {
   it('rounds to nearest, ties to even', () => {
     const ulp = 2 ** -7;
     const values = Float32Array.of(1 + ulp / 2, 1 + 1.5 * ulp, -1 - 0.51 * ulp, 3.4e38, Number.NaN);
-    assert.deepEqual([...fromBfloat16(toBfloat16(values))], [1, 1 + 2 * ulp, -1 - ulp, Infinity, Number.NaN]);
+    assert.deepEqual(
+      [...widenBfloat16(roundToHalves(values, 'bfloat16'))],
+      [1, 1 + 2 * ulp, -1 - ulp, Infinity, Number.NaN],
+    );
   });
 
   it('is refused on a GPU before Ampere', () => {

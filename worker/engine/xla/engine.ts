@@ -21,9 +21,9 @@ import {
   type Transfer,
   type Transfers,
 } from '../engine.ts';
+import { roundToHalves, widenBfloat16 } from '../host-kernels.ts';
 import type { KernelCall } from '../kernel-call.ts';
 import { type DType, elementsOf, type Floats, type Handle, type HostData, ofType } from '../tensor.ts';
-import { fromBfloat16, toBfloat16 } from './bfloat16.ts';
 import type { Executables } from './executables.ts';
 import { evicted, HostRegions } from './host-regions.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
@@ -84,7 +84,7 @@ export class XlaEngine implements Engine {
         client.writeRange(
           id,
           elementBytes[type] * first,
-          type === 'bf16' && data instanceof Float32Array ? toBfloat16(data) : data,
+          type === 'bf16' && data instanceof Float32Array ? roundToHalves(data, 'bfloat16') : data,
         );
       },
       readRange: (handle, first, target) => client.readRange(bufferOf(handle).id, 2 * first, target),
@@ -132,7 +132,7 @@ export class XlaEngine implements Engine {
     const { id, shape, type } = bufferOf(handle);
     const data = new hostArrays[type](elementsOf(shape));
     this.#client.wait(this.#client.download(id, data));
-    return data instanceof Uint16Array ? fromBfloat16(data) : ofType(data, handle.dtype);
+    return data instanceof Uint16Array ? widenBfloat16(data) : ofType(data, handle.dtype);
   }
 
   send(handle: Handle, target: Float32Array, first = 0): Transfer {
@@ -149,7 +149,7 @@ export class XlaEngine implements Engine {
     else {
       const halves = new Uint16Array(target.length);
       this.#client.readRange(id, 2 * first, halves);
-      target.set(fromBfloat16(halves));
+      target.set(widenBfloat16(halves));
     }
     return 0;
   }
@@ -212,7 +212,10 @@ export class XlaEngine implements Engine {
     }
     if (data instanceof Uint16Array) return this.#client.upload(data, { shape, type });
     const converted = type === 'ui8' ? data : ofType(data, dtypes[type]);
-    return this.#client.upload(type === 'bf16' ? toBfloat16(converted as Float32Array) : converted, { shape, type });
+    return this.#client.upload(type === 'bf16' ? roundToHalves(converted as Float32Array, 'bfloat16') : converted, {
+      shape,
+      type,
+    });
   }
 
   #allocateGradients(types: readonly CommunicationBuffer[]): Handle[] {

@@ -7,8 +7,8 @@ import { openFrozen } from '../../checkpoint/frozen.ts';
 import type { ElementRange } from '../../checkpoint/shards.ts';
 import { byteChunks, chunkBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { openTensors } from '../../checkpoint/tensor-file.ts';
+import { widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
-import { fromBfloat16 } from '../../engine/xla/bfloat16.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
@@ -257,7 +257,7 @@ async function* floatChunks(
       throw new Error('it is truncated');
     for (let from = 0; from < length; from += floats.length) {
       const part = stored.subarray(from, Math.min(length, from + floats.length));
-      if (type === 'BF16') fromBfloat16(part as Uint16Array, floats);
+      if (type === 'BF16') widenBfloat16(part as Uint16Array, floats);
       else floats.set(part);
       if (quantization !== undefined) dequantize(floats, quantization.scale, quantization.min);
       yield floats.subarray(0, part.length);

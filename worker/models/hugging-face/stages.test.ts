@@ -4,8 +4,8 @@ import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
+import { roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
 import { openEngine } from '../../engine/open.ts';
-import { fromBfloat16, toBfloat16 } from '../../engine/xla/bfloat16.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { trainSingleRank } from '../../step/testing/train-single-rank.ts';
@@ -368,7 +368,7 @@ describe('an adapter as the model @integration', function () {
     const merged = await (await train(earlier, { lora: {} })).write({ merge: true });
     assert.equal(readJson(merged, 'config.json').dtype, 'bfloat16');
     // Only stochastic rounding takes the farther neighbour.
-    assert.notDeepEqual(await weightOf(merged), fromBfloat16(toBfloat16(exact)));
+    assert.notDeepEqual(await weightOf(merged), widenBfloat16(roundToHalves(exact, 'bfloat16')));
   });
 
   it('is not merged into a folder that also has the whole model', async () => {

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { Stopwatch } from '../../../../test/e2e/stopwatch.ts';
 import type { AllReducePlan, Bucket } from '../../../communication/types.ts';
-import { fromBfloat16, toBfloat16 } from '../bfloat16.ts';
+import { roundToHalves, widenBfloat16 } from '../../host-kernels.ts';
 import { type EmulatorSettings, emulatedGpu, emulatorVariables } from '../testing/emulated-gpu/emulator.ts';
 import { layOutBuffers } from './all-reduce.ts';
 import { type Mps, startMps } from './mps.ts';
@@ -126,7 +126,7 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   async function expectReduced(plan: AllReducePlan, step = 1): Promise<void> {
     const { worldSize, buckets } = plan;
     const isBfloat16 = buckets[0]?.elementBytes === 2;
-    const encode = (values: Float32Array) => bytesOf(isBfloat16 ? toBfloat16(values) : values);
+    const encode = (values: Float32Array) => bytesOf(isBfloat16 ? roundToHalves(values, 'bfloat16') : values);
     const local = ranks.map((_, at) => gradientOf(plan, at + 100 * step));
     const expected = encode(sumOf(local));
     for (const { sums, counts } of await onAll((rank, at) => rank.call('step', encode(local[at]!)))) {
@@ -294,8 +294,10 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
     assert.deepEqual(first, second);
     await prepare(planOf(2, [4], { elementBytes: 2 }));
     const local = [Float32Array.of(NaN, Infinity, Infinity, 3e38), Float32Array.of(1, -Infinity, 1, 3e38)];
-    for (const { sums } of await onAll((rank, at) => rank.call('step', bytesOf(toBfloat16(local[at]!))))) {
-      const values = fromBfloat16(new Uint16Array(Uint8Array.from(sums).buffer));
+    for (const { sums } of await onAll((rank, at) =>
+      rank.call('step', bytesOf(roundToHalves(local[at]!, 'bfloat16'))),
+    )) {
+      const values = widenBfloat16(new Uint16Array(Uint8Array.from(sums).buffer));
       assert.deepEqual([...values], [NaN, NaN, Infinity, Infinity]);
     }
   });

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { blockElements, type QuantizedBits, quantizedWords } from '../../../block-quantization.ts';
 import type { Computation } from '../../../computation.ts';
+import { roundToHalves, widenBfloat16 } from '../../../host-kernels.ts';
 import { generator } from '../../../random.ts';
 import { testSettings } from '../../../testing/native-setup.ts';
-import { fromBfloat16, toBfloat16 } from '../../bfloat16.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { openTestClient, runComputation } from '../testing/run-cases.ts';
 
@@ -15,7 +15,7 @@ function blocksOf(row: Float32Array): Float32Array[] {
 
 function scaleOf(block: Float32Array, bits: QuantizedBits): number {
   const largest = Math.max(...block.map(Math.abs));
-  return fromBfloat16(toBfloat16(Float32Array.of(largest / (2 ** (bits - 1) - 1))))[0]!;
+  return widenBfloat16(roundToHalves(Float32Array.of(largest / (2 ** (bits - 1) - 1)), 'bfloat16'))[0]!;
 }
 
 for (const tier of ['@native', '@gpu'])
