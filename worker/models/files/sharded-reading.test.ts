@@ -8,7 +8,7 @@ import { tf } from '../../engine/tf.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { matchStateDict } from '../hugging-face/load-weights.ts';
 import { loadReads, planReads } from './sharded-reading.ts';
-import { type SourceTensor, withBfloat16Of } from './source-tensor.ts';
+import type { SourceTensor } from './source-tensor.ts';
 import { concatenated } from './weight-edits.ts';
 
 import '../../engine/tfjs/cpu.ts';
@@ -129,7 +129,7 @@ describe('the ranks that share initial weights', () => {
         };
         return { name: '', shape: [units, inputs], chunks: Object.assign(() => assert.fail(), { readBfloat16 }) };
       });
-      const whole = withBfloat16Of(concatenated('0', [bits.length], parts), parts);
+      const whole = concatenated('0', [bits.length], parts);
       const source = { ...whole, ...(isTransposed && { transposed: { outputs: 2 * units, inputs } }) };
       const states = Array.from({ length: count }, (_, index) => {
         const spec = { name: '0', shape: source.shape, shard: { index, count } };

@@ -1,9 +1,9 @@
-import { type ElementRange, overlap } from '../../checkpoint/shards.ts';
+import type { ElementRange } from '../../checkpoint/shards.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 
 /** Copies the bits of bfloat16 values from element `first` on. */
-export type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
+type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
 
 /** A tensor that stays in its file until it is read. */
 export interface StreamedTensor extends TensorSpec {
@@ -47,23 +47,6 @@ export function valuesOf(
 /** Undefined unless the stored values of a tensor are in bfloat16. */
 export function bfloat16ReaderOf(source: SourceTensor): ReadBfloat16 | undefined {
   return 'data' in source || source.addend !== undefined ? undefined : source.chunks.readBfloat16;
-}
-
-/** Lets `whole`, which has the values of `parts` in sequence, be read in bfloat16 if all of them can. */
-export function withBfloat16Of(whole: StreamedTensor, parts: readonly StreamedTensor[]): StreamedTensor {
-  if (!parts.every(bfloat16ReaderOf)) return whole;
-  const readBfloat16: ReadBfloat16 = async (target, offset) => {
-    let start = -offset;
-    for (const { shape, chunks } of parts) {
-      const { first, end } = overlap(
-        { first: 0, end: target.length },
-        { first: start, end: start + elementsOf(shape) },
-      );
-      if (first < end) await chunks.readBfloat16!(target.subarray(first, end), first - start);
-      start += elementsOf(shape);
-    }
-  };
-  return { ...whole, chunks: Object.assign((range?: ElementRange) => whole.chunks(range), { readBfloat16 }) };
 }
 
 /** Reads the stored values of a tensor from `first` on into `target`, with one chunk of temporary memory. */

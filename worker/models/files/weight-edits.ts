@@ -88,16 +88,25 @@ export function partOf(tensor: ModelTensor, start: number, shape: readonly numbe
   return { name: tensor.name, shape, chunks };
 }
 
-/** The values of `parts` in sequence. */
+/** The values of `parts` in sequence. They can be read in bfloat16 if those of all parts can. */
 export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
-  async function* chunks(range: ElementRange = { first: 0, end: Infinity }) {
+  /** Each part that overlaps `range`, with the overlap in its own elements. */
+  function* partsIn(range: ElementRange) {
     let start = 0;
     for (const part of parts) {
       const { first, end } = overlap(range, { first: start, end: start + elementsOf(part.shape) });
-      if (first < end) yield* part.chunks({ first: first - start, end: end - start });
+      if (first < end) yield { part, start, first: first - start, end: end - start };
       start += elementsOf(part.shape);
     }
   }
+  const chunks: StreamedTensor['chunks'] = async function* (range = { first: 0, end: Infinity }) {
+    for (const { part, first, end } of partsIn(range)) yield* part.chunks({ first, end });
+  };
+  if (parts.every(bfloat16ReaderOf))
+    chunks.readBfloat16 = async (target, offset) => {
+      for (const { part, start, first, end } of partsIn({ first: offset, end: offset + target.length }))
+        await part.chunks.readBfloat16!(target.subarray(start + first - offset, start + end - offset), first);
+    };
   return { name, shape, chunks };
 }
 

@@ -7,7 +7,7 @@ import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { ModelLocation, PretrainedInfo, PretrainedSource, WeightMapping } from '../../program/pretrained.ts';
 import { listNames, type WeightMatch } from '../files/initial-weights.ts';
 import { readShards, readWeights, shardNamesOf } from '../files/read-weights.ts';
-import { type SourceTensor, type StreamedTensor, withBfloat16Of } from '../files/source-tensor.ts';
+import type { SourceTensor, StreamedTensor } from '../files/source-tensor.ts';
 import { concatenated, partOf, roundedToNf4, selectRows, transposed, withMeanRows } from '../files/weight-edits.ts';
 import { AdapterWeights } from './adapter-weights.ts';
 import { architectures } from './architectures/architecture.ts';
@@ -291,7 +291,7 @@ function sourceOf(
   adapter: AdapterWeights | undefined,
 ): SourceTensor {
   const { name, layout, keys, isMerged } = mapping;
-  const whole = withBfloat16Of(concatenated(name, shape, parts), parts);
+  const whole = concatenated(name, shape, parts);
   // A merged head that starts from a tied embedding gets an update of its own.
   const storedAs = JSON.stringify([parts.map((part) => part.name), isMerged && keys]);
   if (adapter !== undefined && isOfExperts(mapping)) return { ...adapter.applyToExperts(mapping, whole), storedAs };
