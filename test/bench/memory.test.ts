@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import mnist from '../../worker/builtin/mnist.ts';
 import { type BuildRequest, buildTraining } from '../../worker/compile/build.ts';
+import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
@@ -28,7 +29,7 @@ describe('memory of a training step', () => {
       const { measuredPeakBytes } = await runTraining({
         training,
         reducer: singleRankReducer(training),
-        state: training.initial,
+        state: initialState(training),
         rank: 1,
         worldSize: 1,
         steps: 3,

@@ -1,5 +1,6 @@
 import type { TrainingState } from '../../worker/checkpoint/state.ts';
 import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
+import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import type { Engine } from '../../worker/engine/engine.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
 import type { Variable } from '../../worker/graph/graph.ts';
@@ -58,7 +59,7 @@ export async function train(training: CompiledTraining, steps = allSteps): Promi
   const { state } = await runTraining({
     training,
     reducer: recordingReducer(gradients, training),
-    state: training.initial,
+    state: initialState(training),
     rank: 0,
     worldSize: 1,
     steps,

@@ -3,6 +3,7 @@ import type { SharedAllReduce } from '../../worker/communication/all-reduce.ts';
 import { openAllReduce } from '../../worker/communication/open.ts';
 import type { Bucket } from '../../worker/communication/types.ts';
 import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
+import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { loadProgram } from '../../worker/program/load.ts';
@@ -61,7 +62,7 @@ async function train({ allReduce, steps, delaysMs }: Extract<ToRank, { kind: 'tr
         shared.submit(bucket);
       },
     }),
-    state: training.initial,
+    state: initialState(training),
     rank,
     worldSize: allReduce.plan.worldSize,
     steps,

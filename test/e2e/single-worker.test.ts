@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { digestState } from '../../worker/checkpoint/digest.ts';
 import { buildTraining } from '../../worker/compile/build.ts';
+import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { loadProgram } from '../../worker/program/load.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
@@ -26,7 +27,7 @@ async function digestByAllReduce(): Promise<string> {
   const { state } = await runTraining({
     training,
     reducer: singleRankReducer(training),
-    state: training.initial,
+    state: initialState(training),
     rank: 0,
     worldSize: 1,
     steps,

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { buildTraining } from '../compile/build.ts';
+import { initialState } from '../compile/testing/initial-state.ts';
 import { openEngine } from '../engine/open.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Node } from '../graph/graph.ts';
@@ -78,7 +79,7 @@ describe('built-in image programs @integration', () => {
       const { measuredPeakBytes } = await runTraining({
         training,
         reducer: singleRankReducer(training),
-        state: training.initial,
+        state: initialState(training),
         rank: 1, // only rank 0 takes snapshots
         worldSize: 1,
         steps: 16,

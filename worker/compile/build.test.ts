@@ -7,6 +7,7 @@ import type { Tf } from '../engine/tf.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { everything } from '../step/testing/small-programs.ts';
 import { buildTraining, describeTraining } from './build.ts';
+import { initialState } from './testing/initial-state.ts';
 
 describe('buildTraining', () => {
   let engine: Engine;
@@ -17,7 +18,7 @@ describe('buildTraining', () => {
   const build = async (changes: Partial<TrainingProgram> = {}, batchSize = 8, recycling = true) => {
     const program = { ...everything, ...changes };
     const training = await buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling, engine });
-    return { ...(await describeTraining(training)), initial: training.initial };
+    return { ...(await describeTraining(training)), initial: initialState(training) };
   };
 
   it('allocates no state to describe the step', async () => {

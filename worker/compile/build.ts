@@ -4,7 +4,6 @@ import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
-import type { TrainingState } from '../checkpoint/state.ts';
 import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
@@ -31,7 +30,7 @@ import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
 import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
-import { initialState, type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
+import { type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
 import type { CompiledPlan, PlannerOptions } from './plan-builder.ts';
@@ -130,8 +129,6 @@ export interface CompiledTraining {
   initializers: StateInitializers;
   /** See {@link expectedBaseWeights}. */
   baseWeights: ReadonlySet<string>;
-  /** The state of step 0, allocated on first access. A worker initializes its state buffer instead. */
-  readonly initial: TrainingState;
   model: SavedModel;
   objective: Objective;
   /** Set if the program has validation data. */
@@ -141,7 +138,7 @@ export interface CompiledTraining {
 /** What is needed to compute the initial state. */
 export type TracedTraining = Pick<CompiledTraining, 'initializers' | 'model'>;
 
-export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine' | 'initial'>;
+export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>;
 
 /** Compiles a program to a graph and a memory plan. Throws for any program error detectable before the first step. */
 export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
@@ -153,19 +150,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   checkEpochs(program.validation ?? {}, data.samples);
   const planned = await planTraining({ ...request, example: data.example }, targetOf(engine));
   const countEngine = planned.counts && engine.compiler ? await openEngine('wasm') : engine;
-  let initial: TrainingState | undefined;
-  const training = {
-    request,
-    data,
-    countEngine,
-    ...planned,
-    get initial() {
-      initial ??= initialState(planned.initializers);
-      return initial;
-    },
-  };
-  // Spreading the result must not allocate and fill the whole state.
-  return Object.defineProperty(training, 'initial', { enumerable: false });
+  return { request, data, countEngine, ...planned };
 }
 
 /** Like {@link buildTraining}, but needs no engine. Used for predictions. */

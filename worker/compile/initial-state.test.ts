@@ -11,8 +11,9 @@ import { stockPeakBytes } from '../graph/stock/stock.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { plain } from '../step/testing/small-programs.ts';
 import { hostBytes, planTraining } from './build.ts';
-import { initializeState, initialState } from './initial-state.ts';
+import { initializeState } from './initial-state.ts';
 import { estimatedTarget } from './plan-target.ts';
+import { initialState } from './testing/initial-state.ts';
 
 const requestFor = (model: TrainingProgram['model']) => {
   const program: TrainingProgram = {
@@ -50,7 +51,7 @@ describe('deferred initialization', function () {
     const counted = () => Float32Array.from({ length: 40_001 }, (_, at) => at);
     const initializations = [{ mean: 0, scale: 1, key }, { mean: 0, scale: 1, limit: 2, key }, 0.5, counted];
     const tensors = initializations.map((initialization, at) => ({ name: `${at}`, shape: [40_001], initialization }));
-    const expected = initialState({ tensors }).tensors.map(({ data }) => data);
+    const expected = initialState({ initializers: { tensors } }).tensors.map(({ data }) => data);
     for (const count of [2, 3, 64]) {
       const shards = Array.from({ length: count }, (_, index) =>
         allocateState({ tensors: tensors.map((tensor) => ({ ...tensor, shard: { index, count } })) }),
@@ -104,6 +105,6 @@ describe('deferred initialization', function () {
       withoutSlots(state.tensors).map(({ data }) => data),
       (await captureTraining(request)).initial,
     );
-    assert.deepEqual(await digestTensors(state.tensors), await digestTensors(initialState(initializers).tensors));
+    assert.deepEqual(await digestTensors(state.tensors), await digestTensors(initialState({ initializers }).tensors));
   });
 });

@@ -3,7 +3,6 @@ import type { TrainingState } from '../checkpoint/state.ts';
 import { allTensors, mapTensors, type StateLayout, specOf, withoutSlots } from '../checkpoint/state-buffer.ts';
 import { runTasks } from '../checkpoint/tasks/pool.ts';
 import { type Initialization, initializeTensor } from '../engine/fill.ts';
-import { elementsOf } from '../engine/tensor.ts';
 import { initializationOf } from '../engine/tfjs/large-weights.ts';
 import { slotNamesOf } from '../engine/updates.ts';
 import { type CapturedTraining } from '../graph/capture.ts';
@@ -49,16 +48,7 @@ export function stateLayout(
   });
 }
 
-/** Allocates and computes the state of step 0 on the calling thread. */
-export function initialState(initializers: StateInitializers): TrainingState {
-  const tensors = mapTensors(initializers, ({ name, shape, initialization }) => {
-    const data = new Float32Array(elementsOf(shape));
-    return { name, shape, data: initialization === 0 ? data : initializeTensor(data, initialization) };
-  });
-  return { step: 0, ...tensors };
-}
-
-/** Computes the same values as {@link initialState} in place and in parallel, except for the `skipped` tensors. */
+/** Computes the state of step 0 in place and in parallel, except for the `skipped` tensors. */
 export async function initializeState(
   initializers: StateInitializers,
   state: TrainingState,

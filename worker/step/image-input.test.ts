@@ -6,6 +6,7 @@ import { digestState } from '../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../checkpoint/format.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
 import { buildTraining } from '../compile/build.ts';
+import { initialState } from '../compile/testing/initial-state.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
@@ -82,7 +83,8 @@ for (const [name, tag] of [
     });
 
     it('leave their classes and preprocessing in checkpoints and exports', async () => {
-      const { initial, model } = await build(images);
+      const { initializers, model } = await build(images);
+      const initial = initialState({ initializers });
       const checkpoint = encodeCheckpoint('uid', initial, (await digestState(initial)).tensors, { model });
       using folder = mkdtempDisposableSync(`${tmpdir()}/hayate-metadata-`);
       await defaultStorage.write(`${folder.path}/checkpoint`, checkpoint);

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { buildTraining } from '../compile/build.ts';
+import { initialState } from '../compile/testing/initial-state.ts';
 import { openEngine } from '../engine/open.ts';
 import type { TrainingEvent } from './messages.ts';
 import { SnapshotLock } from './snapshot-lock.ts';
@@ -85,6 +86,6 @@ describe('snapshots in the state buffer', () => {
       ['snapshot', copies[2]],
       ['best', copies[5]],
     ]);
-    assert.equal(finished.state.tensors, training.initial.tensors);
+    assert.equal(finished.state.tensors, initialState(training).tensors);
   });
 });

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { buildTraining, type CompiledTraining } from '../compile/build.ts';
+import { initialState } from '../compile/testing/initial-state.ts';
 import { feedSpecs, feedsOf } from '../data/batch.ts';
 import { type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { EmulatedAllReduce } from '../engine/testing/emulated-all-reduce.ts';
@@ -67,7 +68,8 @@ async function openGroup(
       sharding: 'None',
       bucketSizes: { bucketBytes, maxBytes: bucketBytes },
     });
-    const { graph, buckets, optimizer, initial } = training;
+    const { graph, buckets, optimizer } = training;
+    const initial = initialState(training);
     group.buckets = buckets;
     const reducer = device
       ? new DeviceReducer(engine, device.allReduce, buckets)
@@ -140,7 +142,7 @@ describe('trainStep', () => {
     const [first, ...others] = await train(4);
     for (const other of others) assert.deepEqual(other, first);
     const [alone] = await train(1);
-    const initial = (await openGroup(1))[0]!.training.initial.tensors.flatMap(({ data }) => [...data]);
+    const initial = initialState((await openGroup(1))[0]!.training).tensors.flatMap(({ data }) => [...data]);
     const distance = (a: number[], b: number[]) => Math.max(...a.map((value, at) => Math.abs(value - b[at]!)));
     assert.ok(distance(first!, alone!) < 1e-5, `they differ by ${distance(first!, alone!)}`);
     assert.ok(distance(first!, initial) > 0.1, 'nothing was trained');

@@ -1,4 +1,5 @@
 /** `npm run bench -- loss --tokens FILE`: trains GPT-2 in Hayate and in PyTorch from the same weights and batches. */
+
 import { execFile } from 'node:child_process';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -6,6 +7,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs, promisify } from 'node:util';
 import { buildTraining, type CompiledTraining } from '../../../worker/compile/build.ts';
+import { initialState } from '../../../worker/compile/testing/initial-state.ts';
 import { generator } from '../../../worker/engine/random.ts';
 import type { Batch, TrainingProgram } from '../../../worker/program/define.ts';
 import { integerOption, machineWith } from '../document.ts';
@@ -98,9 +100,9 @@ function* batchesOf(tokens: Uint16Array, length: number, { starts }: Steps): Gen
 }
 
 /** Concatenates the initial weights, and returns their names and shapes. */
-async function writeWeights({ initial, captured }: CompiledTraining, file: string) {
-  const names = new Set(captured.variables.map(({ name }) => name));
-  const weights = initial.tensors.filter(({ name }) => names.has(name));
+async function writeWeights(training: CompiledTraining, file: string) {
+  const names = new Set(training.captured.variables.map(({ name }) => name));
+  const weights = initialState(training).tensors.filter(({ name }) => names.has(name));
   await writeFile(
     file,
     weights.map(({ data }) => Buffer.from(data.buffer, data.byteOffset, data.byteLength)),

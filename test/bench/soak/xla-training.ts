@@ -1,5 +1,7 @@
 /** Trains MNIST on a single rank with XLA: `node test/bench/soak/xla-training.ts STEPS`. */
+
 import { buildTraining } from '../../../worker/compile/build.ts';
+import { initialState } from '../../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { loadBuiltin } from '../../../worker/program/load.ts';
 import { parseParameters } from '../../../worker/program/parameters.ts';
@@ -14,7 +16,7 @@ const losses: number[] = [];
 await runTraining({
   training,
   reducer: singleRankReducer(training),
-  state: training.initial,
+  state: initialState(training),
   rank: 0,
   worldSize: 1,
   steps: Number(process.argv[2]),

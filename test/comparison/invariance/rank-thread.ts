@@ -5,6 +5,7 @@ import { buildTraining } from '../../../worker/compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../../../worker/compile/executable-cache.ts';
 import type { PlannerOptions } from '../../../worker/compile/plan-builder.ts';
 import { allBuckets } from '../../../worker/compile/plan-counts.ts';
+import { initialState } from '../../../worker/compile/testing/initial-state.ts';
 import type { DeviceAllReduce, Engine, EngineName } from '../../../worker/engine/engine.ts';
 import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-reduce.ts';
 import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
@@ -175,7 +176,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const { state, measuredPeakBytes: peakBytes } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
-    state: job.state ?? training.initial,
+    state: job.state ?? initialState(training),
     rank,
     worldSize,
     steps: job.updates * accumulation,

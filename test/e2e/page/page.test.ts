@@ -9,6 +9,7 @@ import type { Browser, Page } from 'playwright-core';
 import mnist from '../../../worker/builtin/mnist.ts';
 import { type Span, type ValidationResult, withStep } from '../../../worker/checkpoint/history.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
+import { initialState } from '../../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { type Tensor, tf } from '../../../worker/engine/tf.ts';
@@ -46,7 +47,7 @@ async function trainInto(folder: string): Promise<void> {
   const { state } = await runTraining({
     training,
     reducer: singleRankReducer(training),
-    state: training.initial,
+    state: initialState(training),
     rank: 0,
     worldSize: 1,
     steps,

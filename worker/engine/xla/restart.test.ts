@@ -4,6 +4,7 @@ import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { decodeState } from '../../checkpoint/testing/decode-state.ts';
 import { buildTraining } from '../../compile/build.ts';
+import { initialState } from '../../compile/testing/initial-state.ts';
 import { loadBuiltin } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import type { FromCompute } from '../../rank/compute/messages.ts';
@@ -30,7 +31,7 @@ async function train(from?: TrainingState) {
   const { state } = await runTraining({
     training,
     reducer: singleRankReducer(training),
-    state: from ?? training.initial,
+    state: from ?? initialState(training),
     rank: 0,
     worldSize: 1,
     steps,

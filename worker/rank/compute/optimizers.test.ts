@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { BucketSizes } from '../../communication/schedule/buckets.ts';
 import { buildTraining, type CompiledTraining } from '../../compile/build.ts';
+import { initialState } from '../../compile/testing/initial-state.ts';
 import type { Engine } from '../../engine/engine.ts';
 import { openTestEngine, testEngines } from '../../engine/testing/test-engines.ts';
 import type { OptimizerOptions, TrainingProgram } from '../../program/define.ts';
@@ -66,7 +67,7 @@ interface Run {
   snapshots: readonly TrainingState[];
 }
 
-async function run(training: CompiledTraining, state = training.initial): Promise<Run> {
+async function run(training: CompiledTraining, state = initialState(training)): Promise<Run> {
   const snapshots: TrainingState[] = [];
   const warnings: string[] = [];
   const finished = await runTraining({

@@ -1,5 +1,6 @@
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
+import { initialState } from '../../compile/testing/initial-state.ts';
 import { aggregateMetrics } from '../../membership/aggregate.ts';
 import type { FromCompute } from '../../rank/compute/messages.ts';
 import { singleRankReducer } from '../gradient-reducer.ts';
@@ -25,7 +26,7 @@ export async function trainSingleRank(
   const finished = await runTraining({
     training,
     reducer: singleRankReducer(training),
-    state: training.initial,
+    state: initialState(training),
     rank: 0,
     worldSize: 1,
     steps: 12,
