@@ -2,7 +2,7 @@ import { joinLocation } from '../io/storage/location.ts';
 import type { Storage } from '../io/storage/storage.ts';
 import { modifiedMs } from './file.ts';
 import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoints } from './job-directory.ts';
-import { type JobFile, listJobs, missingJobMessage } from './jobs.ts';
+import { earlierJob, type JobFile, missingJobMessage } from './jobs.ts';
 import { readFinalReport } from './result.ts';
 
 /** The name in `job:NAME`, or undefined if `source` is a path or URL. */
@@ -46,7 +46,7 @@ export async function finishedModel(
   // A job that has trained on the model must not fail because the earlier job is being repeated.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
-  const latest = await latestStarted(directory, { ...job, name }, storage);
+  const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
   if (latest === undefined) return { kind: 'missing', problem: missingJobMessage(directory, { ...job, name }) };
   const place = { directory, jobUid: latest.uid };
   const reports = await Array.fromAsync(await listAttempts(place, storage), (attempt) =>
@@ -67,13 +67,6 @@ export async function finishedModel(
 }
 
 /** Every attempt rewrites job.json when it starts. */
-async function latestStarted(directory: string, wanted: JobFile, storage: Storage): Promise<JobFile | undefined> {
-  let latest: { job: JobFile; startedMs: number } | undefined;
-  for (const job of await listJobs(directory, storage)) {
-    if (job.namespace !== wanted.namespace || job.name !== wanted.name || job.uid === wanted.uid) continue;
-    const file = joinLocation(jobDirectory({ directory, jobUid: job.uid }), jobFileName);
-    const startedMs = (await modifiedMs(file, storage)) ?? 0;
-    if (startedMs >= (latest?.startedMs ?? 0)) latest = { job, startedMs };
-  }
-  return latest?.job;
+async function startedMs(directory: string, jobUid: string, storage: Storage): Promise<number> {
+  return (await modifiedMs(joinLocation(jobDirectory({ directory, jobUid }), jobFileName), storage)) ?? 0;
 }

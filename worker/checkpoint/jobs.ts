@@ -58,17 +58,21 @@ export function missingJobMessage(directory: string, { namespace, name }: Pick<J
   return `no earlier job ${name} of namespace ${namespace} has a checkpoint in ${directory}; ${why}`;
 }
 
-/** Finds the most recently checkpointed job with the same namespace and name but another UID. Throws StorageError. */
+/**
+ * Finds the latest job with the same namespace and name but another UID. Throws StorageError.
+ * @param timeMsOf undefined rules a job out. By default, it is the time of its newest checkpoint.
+ */
 export async function earlierJob(
   directory: string,
-  { namespace, name, uid }: Pick<JobFile, 'namespace' | 'name' | 'uid'>,
+  { namespace, name, uid }: JobFile,
   storage: Storage,
+  timeMsOf = lastWrittenMs,
 ): Promise<JobFile | undefined> {
-  let last: { job: JobFile; writtenMs: number } | undefined;
+  let last: { job: JobFile; timeMs: number } | undefined;
   for (const job of await listJobs(directory, storage)) {
     if (job.namespace !== namespace || job.name !== name || job.uid === uid) continue;
-    const writtenMs = await lastWrittenMs(directory, job.uid, storage);
-    if (writtenMs !== undefined && writtenMs >= (last?.writtenMs ?? 0)) last = { job, writtenMs };
+    const timeMs = await timeMsOf(directory, job.uid, storage);
+    if (timeMs !== undefined && timeMs >= (last?.timeMs ?? 0)) last = { job, timeMs };
   }
   return last?.job;
 }
