@@ -23,7 +23,6 @@ export interface ReflectorOptions<T extends KubeObject> {
   onError: (error: unknown) => void;
   /** Idle timeout of a watch. Bookmarks arrive about once per minute. */
   idleMs?: number;
-  pageSize?: number;
 }
 
 /**
@@ -117,7 +116,7 @@ export class Reflector<T extends KubeObject> {
   }
 
   async #list(): Promise<void> {
-    const { client, resource, namespace, labelSelector, pageSize } = this.#options;
+    const { client, resource, namespace, labelSelector } = this.#options;
     this.#options.onRound?.('list');
     const objects: T[] = [];
     let continueToken: string | undefined;
@@ -126,7 +125,7 @@ export class Reflector<T extends KubeObject> {
       const page = await client.list<T>(resource, {
         namespace,
         labelSelector,
-        limit: pageSize ?? 500,
+        limit: 500,
         continueToken,
         signal: this.#stop.signal,
       });
