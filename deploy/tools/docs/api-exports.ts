@@ -97,7 +97,8 @@ function signatureOf(
     const isHidden =
       isMember && (node.key.type === 'PrivateIdentifier' || docOf(node, comments, text).includes('@internal'));
     if (isHidden || node.type === 'BlockStatement') {
-      signature += text.slice(copied, node.start).replace('/** @internal */', '').trimEnd();
+      const doc = isHidden ? docOf(node, comments, text) : '';
+      signature += text.slice(copied, node.start).replace(`/**${doc}*/`, '').trimEnd();
       copied = node.end;
       return;
     }

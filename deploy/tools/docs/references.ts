@@ -7,7 +7,9 @@ import { jobMetrics } from '@hayate/operator/trainingjob/metrics.ts';
 import { createMetrics, type MetricsSource } from '@hayate/worker/rank/telemetry/metrics.ts';
 import { type Declaration, exportsOf, referencesOf } from './api-exports.ts';
 import { code, fenced, prose, table } from './markdown.ts';
-import { type Schema, schemaSections } from './schema-reference.ts';
+import { notation, type Schema, schemaSections } from './schema-reference.ts';
+
+const helpOption = /(?:^Options:\n)? +-h, --help .*\n?/m;
 
 /** The generated pages of docs/reference, by path. */
 export function referencePages(helmValues: Schema): Record<string, string> {
@@ -15,11 +17,16 @@ export function referencePages(helmValues: Schema): Record<string, string> {
     trainingjob: [
       '# TrainingJob',
       `API version: \`${apiVersion}\`. The JSON Schema for editors is \`crds/trainingjob.schema.json\`, also in the npm package.`,
+      notation,
       ...schemaSections(toStructural(trainingJobSpec), 'spec'),
       ...schemaSections(toStructural(trainingJobStatus), 'status'),
     ],
-    'helm-values': ['# Helm values', ...schemaSections(helmValues)],
-    cli: ['# CLI', ...helpTexts().flatMap(([name, help]) => [`## hayate ${name}`, fenced('text', help)])],
+    'helm-values': ['# Helm values', notation, ...schemaSections(helmValues)],
+    cli: [
+      '# CLI',
+      'Each command prints this text with `--help`.',
+      ...helpTexts().flatMap(([name, help]) => [`## hayate ${name}`, fenced('text', help.replace(helpOption, ''))]),
+    ],
     metrics: ['# Metrics', ...metricsSections()],
     'program-api': ['# Program API', ...apiSections(path.resolve(import.meta.dirname, '../../../worker/api.ts'))],
   };
@@ -43,12 +50,13 @@ function apiSections(file: string): string[] {
     const used = referencesOf(declaration).filter((each) => each !== declaration && !isTensorFlowAlias(each));
     const unplaced = used.filter((each) => !placed.has(each));
     for (const each of unplaced) placed.add(each);
+    const elsewhere = used.filter((each) => !unplaced.includes(each));
     const [text = '', example] = declaration.doc.replaceAll(/^ \* ?/gm, '').split('@example');
     return [
       `${level} ${titleOf(declaration)}`,
       fenced('ts', declaration.signature),
       ...(text.trim() === '' ? [] : [description(text)]),
-      ...(used.length === 0 ? [] : [`See also: ${used.map(link).join(', ')}.`]),
+      ...(elsewhere.length === 0 ? [] : [`See also: ${elsewhere.map(link).join(', ')}.`]),
       ...(example === undefined ? [] : ['Example:', fenced('ts', example)]),
       ...unplaced.flatMap((each) => sections(each, '###')),
     ];
@@ -57,7 +65,8 @@ function apiSections(file: string): string[] {
     'The exports of the `hayate` package. [Training programs](../guides/programs.md) shows how they fit together. ' +
       'Subsections describe other types, which are not exported. `Tf` and `DataTf` are the TensorFlow.js ' +
       'module, and `LayersModel` is its model class.',
-    exported.map(link).join(' · '),
+
+    exported.map(link).join(', '),
     ...exported.flatMap((each) => sections(each, '##')),
   ];
 }

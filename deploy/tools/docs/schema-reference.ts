@@ -13,11 +13,15 @@ export interface Schema {
   'x-kubernetes-validations'?: { message?: string }[];
 }
 
-/** One section with a table of fields for each object in `schema`, whose own path is `name`. */
+export const notation =
+  'In a type such as `{ name: string, value?: string, … }`, `?` marks an optional field, and `…` allows the other ' +
+  'fields of the Kubernetes type.';
+
+/** One section with a table of fields for each object in `schema`, whose own path is `name`, unless it is inline. */
 export function schemaSections(schema: Schema, name = ''): string[] {
   if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
   const fields = Object.entries(schema.properties ?? {});
-  if (fields.length === 0) return [];
+  if (fields.length === 0 || inlineType(schema) !== undefined) return [];
   const pathOf = (key: string) => (name === '' ? key : `${name}.${key}`);
   const rows = fields.map(([key, field]) => [
     hasSection(field) ? `[${code(key)}](#${pathOf(key).toLowerCase().replaceAll(/\W/g, '')})` : code(key),
@@ -41,9 +45,25 @@ export function schemaSections(schema: Schema, name = ''): string[] {
 
 const hasSection = (schema: Schema): boolean => schemaSections(schema).length > 0;
 
-function typeOf({ type = 'any', items, enum: values }: Schema): string {
+/** Undefined unless `schema` is an object whose table would have nothing but names and simple types. */
+function inlineType(schema: Schema): string | undefined {
+  const fields = Object.entries(schema.properties ?? {});
+  const isBare = (field: Schema) =>
+    [field.description, field.default, (field.items ?? field).properties].every((each) => each === undefined);
+  if (fields.length === 0 || schema['x-kubernetes-validations'] || !fields.every(([, field]) => isBare(field)))
+    return undefined;
+  const typed = fields.map(([key, field]) => {
+    const mark = schema.required?.includes(key) ? '' : '?';
+    return `${key}${mark}: ${field.enum?.map((value) => JSON.stringify(value)).join(' | ') ?? typeOf(field)}`;
+  });
+  const others = schema['x-kubernetes-preserve-unknown-fields'] ? ', …' : '';
+  return code(`{ ${typed.join(', ')}${others} }`);
+}
+
+function typeOf(schema: Schema): string {
+  const { type = 'any', items, enum: values } = schema;
   if (values !== undefined) return values.map((value) => code(String(value))).join(', ');
-  return items === undefined ? type : `list of ${typeOf(items)}`;
+  return items === undefined ? (inlineType(schema) ?? type) : `list of ${typeOf(items)}`;
 }
 
 function defaultOf({ default: value, properties }: Schema): string {
