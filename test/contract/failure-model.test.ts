@@ -10,7 +10,7 @@ const linksOf = (entry: string) => [...entry.matchAll(/\[test\]\((\S+\.test\.ts)
 const titlesOf = (file: string) => [...read(file).matchAll(/\bit\(\s*(['"`])(.*?)\1,/g)].map((match) => match[2]!);
 
 describe('the failure model', () => {
-  const [failures = ''] = read('failure-model.md').split('\n## Limitations');
+  const failures = read('failure-model.md');
   const entries = failures.match(/^- .*(\n {2}.*)*/gm) ?? [];
 
   it('links every entry to a test', () => {

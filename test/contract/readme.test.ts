@@ -62,9 +62,14 @@ describe('README', () => {
   });
 
   it('links a multi-node guide with valid manifests', () => {
-    const checked = blocks(read('docs/guides/multi-node.md'), 'yaml').map((text) => validateTrainingJob(parse(text)));
-    const names = checked.map((each) => (each.ok ? each.job.metadata.name : each.problems));
-    assert.deepEqual(names, ['infiniband', 'roce', 'efa', 'gke']);
+    const [job, ...templates] = blocks(read('docs/guides/multi-node.md'), 'yaml').map((text) => parse(text));
+    const others = templates.map((template) => ({
+      ...job,
+      spec: { ...job.spec, workers: { ...job.spec.workers, template } },
+    }));
+    const checked = [job, ...others].map((each) => validateTrainingJob(each));
+    const problems = checked.map((each) => (each.ok ? [] : each.problems));
+    assert.deepEqual(problems, [[], [], [], []]);
   });
 
   it('and the scheduling guide show valid manifests', async () => {
