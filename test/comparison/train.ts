@@ -66,7 +66,7 @@ export async function train(training: CompiledTraining, steps = allSteps): Promi
     checkpointEverySteps: snapshotSteps,
     clock: () => performance.now(),
     post: (message) => {
-      if (message.kind === 'snapshot') states.push(message.state);
+      if (message.kind === 'checkpoint') states.push(message.state);
       if (message.kind !== 'step') return;
       losses.push(message.loss ?? Number.NaN);
       if (message.warning !== undefined) warnings.push(message.warning);

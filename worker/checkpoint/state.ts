@@ -33,6 +33,6 @@ export interface TrainingState extends Counters {
   tensors: readonly StateTensor[];
   /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;
-  /** Non-trainable weights. Omitted from the compute thread's snapshots, since the main thread already has them. */
+  /** Non-trainable weights. Omitted from the compute thread's copies, since the main thread already has them. */
   frozen?: readonly StateTensor[];
 }

@@ -359,13 +359,13 @@ class Attempt {
         return telemetry.recorded(report.recorded);
       case 'validationReport':
         return this.#group?.member.reportValidation(report.measured);
-      case 'snapshotProposal':
-        return void this.#failure.race(this.#shards!.allGather('snapshot', String(report.isReady))).then(
+      case 'checkpointProposal':
+        return void this.#failure.race(this.#shards!.allGather('checkpoint', String(report.isReady))).then(
           (answers) => this.#resources.build.compute.answerProposal(!answers.includes('false')),
           () => {},
         );
-      case 'snapshot':
-        log.info(`the snapshot of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
+      case 'checkpoint':
+        log.info(`copying the checkpoint of step ${report.state.step} took ${report.pauseSeconds.toFixed(3)} s`);
         return this.#saver?.save(this.#tracker.attachTo(report.state), telemetry.history);
       case 'best':
         return this.#saver?.saveBest(report.state, telemetry.history);

@@ -19,12 +19,12 @@ export class Checkpointer {
   /** Set if the step is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** When the first step after the last checkpoint began. A slow snapshot must not use up the next interval. */
+  /** When the first step after the last checkpoint began. A slow copy must not use up the next interval. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
   /** The step that the state buffer holds. */
-  #snapshotStep: number | undefined;
+  #copiedStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
     this.saves = request.rank === 0 || shardCount(stateLayout(request.training)) !== undefined;
@@ -46,7 +46,7 @@ export class Checkpointer {
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
     const startMs = this.#intervalStartMs;
     const isIntervalOver = startMs !== undefined && clock() >= startMs + 1000 * checkpointEverySeconds;
-    const isWanted = isIntervalOver || (this.#hasSkippedCheckpoint && this.#canSnapshot());
+    const isWanted = isIntervalOver || (this.#hasSkippedCheckpoint && this.#canCopy());
     return {
       isCheckpointTime: this.#vote(isWanted),
       isSnapshotTime: this.#memorySnapshots?.isDue === true,
@@ -68,36 +68,36 @@ export class Checkpointer {
    * Copies weights and optimizer state to the host. Requires a drained pipeline, and that the checkpoint writer does
    * not read an earlier step.
    */
-  snapshot(): TrainingState {
+  copyState(): TrainingState {
     const trainer = this.#trainer;
     const state = { ...trainer.position(), tensors: this.#copyToHost() };
     // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
     trainer.context.reducer.check();
-    if (this.#request.snapshotLock === undefined || !trainer.shouldContinue())
+    if (this.#request.stateLock === undefined || !trainer.shouldContinue())
       trainer.weights.diagnose(state.step - 1, state);
     return state;
   }
 
-  /** Takes the final snapshot. */
+  /** Copies the final state. */
   async finish(): Promise<TrainingState> {
     this.#endVote();
-    await this.#request.snapshotLock?.released();
-    return this.snapshot();
+    await this.#request.stateLock?.released();
+    return this.copyState();
   }
 
   async #checkpoint(): Promise<void> {
-    const { post, clock, agreeOnSnapshot } = this.#request;
+    const { post, clock, agreeOnCheckpoint } = this.#request;
     // Waiting for slow storage would stall all ranks until their all-reduce times out.
-    const isReady = this.#canSnapshot();
-    if (!((await agreeOnSnapshot?.(isReady)) ?? isReady)) {
+    const isReady = this.#canCopy();
+    if (!((await agreeOnCheckpoint?.(isReady)) ?? isReady)) {
       this.#hasSkippedCheckpoint = true;
       const step = this.#trainer.completedSteps;
       const message = `skipped the checkpoint of step ${step}: the previous one is still being written`;
       return post({ kind: 'warning', message });
     }
     const startedMs = clock();
-    const state = this.snapshot();
-    post({ kind: 'snapshot', state, pauseSeconds: (clock() - startedMs) / 1000 });
+    const state = this.copyState();
+    post({ kind: 'checkpoint', state, pauseSeconds: (clock() - startedMs) / 1000 });
   }
 
   /** Also taken if the group stops because a pod is terminating. */
@@ -115,17 +115,17 @@ export class Checkpointer {
   }
 
   /** False while the checkpoint writer reads an earlier step from the state buffer. */
-  #canSnapshot(): boolean {
-    return this.#request.snapshotLock?.isHeld !== true || this.#snapshotStep === this.#trainer.completedSteps;
+  #canCopy(): boolean {
+    return this.#request.stateLock?.isHeld !== true || this.#copiedStep === this.#trainer.completedSteps;
   }
 
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
-    if (this.#request.snapshotLock === undefined) return weights.save(completedSteps).tensors;
+    if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
     // Other ranks only compare their final weights.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
-    if (this.#snapshotStep !== completedSteps) weights.save(completedSteps, tensors);
-    this.#snapshotStep = completedSteps;
+    if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
+    this.#copiedStep = completedSteps;
     return tensors;
   }
 

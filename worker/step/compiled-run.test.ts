@@ -101,14 +101,14 @@ describe('runTraining on the XLA engine @native', () => {
       ] as const) {
         for (const checkpointEverySteps of [3, 10]) {
           const training = await build(engine, failingInStep3(value), { singleRank });
-          const post = ({ kind }: TrainingEvent) => assert.notEqual(kind, 'snapshot');
+          const post = ({ kind }: TrainingEvent) => assert.notEqual(kind, 'checkpoint');
           await assert.rejects(trainSingleRank(training, { checkpointEverySteps, post }), { message });
         }
       }
     });
   }
 
-  it('posts no step or snapshot after a failed all-reduce', async () => {
+  it('posts no step or checkpoint after a failed all-reduce', async () => {
     for (const goodChecks of [4, 5]) {
       let checks = 0;
       const check = () => {

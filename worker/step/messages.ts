@@ -10,7 +10,7 @@ import type { ValidationReport } from '../membership/generated/control.ts';
 import type { ValidationOutcome } from '../program/validation/early-stopping.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { SnapshotBuffer } from './memory-snapshots.ts';
-import { type SnapshotLock } from './snapshot-lock.ts';
+import { type StateLock } from './state-lock.ts';
 
 export interface StepDone {
   kind: 'step';
@@ -55,15 +55,15 @@ export interface RunRequest {
   /** The frozen weights that are on the device already, by name. `state` lacks them, and the run frees them. */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * If set, snapshots overwrite the tensors of `state` while nobody holds this lock, and their reader must check them
-   * for non-finite values. Otherwise each snapshot is a new copy.
+   * If set, checkpoints overwrite the tensors of `state` while nobody holds this lock, and their reader must check them
+   * for non-finite values. Otherwise each checkpoint is a new copy.
    */
-  snapshotLock?: SnapshotLock | undefined;
+  stateLock?: StateLock | undefined;
   /**
-   * All ranks snapshot a sharded state at the same step. This sends whether this rank's state buffer is free, and
+   * All ranks save a sharded state at the same step. This sends whether this rank's state buffer is free, and
    * resolves to whether those of all ranks are.
    */
-  agreeOnSnapshot?: ((isReady: boolean) => Promise<boolean>) | undefined;
+  agreeOnCheckpoint?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
   worldSize: number;
   /** See `WorkerConfig.maxWorldSize`. */
@@ -102,7 +102,7 @@ export type TrainingEvent =
   /** The state that was just validated is the best so far. Only rank 0 sends it, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
   /** Likewise: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
-  | { kind: 'snapshot'; state: TrainingState; pauseSeconds: number };
+  | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */
 export interface Finished {

@@ -113,25 +113,25 @@ describe('runTraining', () => {
     assert.notDeepEqual(bits(other.finished.state), bits(first.finished.state));
   });
 
-  it('resumes from a snapshot with bitwise identical results', async () => {
+  it('resumes from a checkpoint with bitwise identical results', async () => {
     const undisturbed = await trainSingleRank(await build(everything, 8));
-    for (const { state } of postedOf(undisturbed, 'snapshot')) {
+    for (const { state } of postedOf(undisturbed, 'checkpoint')) {
       const resumed = await trainSingleRank(await build(everything, 8), { state });
       assert.deepEqual(bits(resumed.finished.state), bits(undisturbed.finished.state));
       assert.equal(postedOf(resumed, 'step')[0]?.step, state.step + 1);
     }
   });
 
-  it('posts periodic snapshots only on rank 0, and returns the final state instead of posting it', async () => {
+  it('posts periodic checkpoints only on rank 0, and returns the final state instead of posting it', async () => {
     const training = await build(everything, 8);
     const first = await trainSingleRank(training, { steps: 10 });
     assert.deepEqual(
-      postedOf(first, 'snapshot').map(({ state }) => state.step),
+      postedOf(first, 'checkpoint').map(({ state }) => state.step),
       [5],
     );
     assert.equal(first.finished.state.step, 10);
     const second = await trainSingleRank(training, { steps: 10, rank: 1, worldSize: 2 });
-    assert.deepEqual(postedOf(second, 'snapshot'), []);
+    assert.deepEqual(postedOf(second, 'checkpoint'), []);
   });
 
   it('is bitwise identical regardless of how often the pipeline is drained', async () => {
@@ -158,13 +158,13 @@ describe('runTraining', () => {
   });
 
   describe('without an all-reduce', () => {
-    it('resumes from a snapshot or a stop, bitwise identical to a run with an all-reduce', async () => {
+    it('resumes from a checkpoint or a stop, bitwise identical to a run with an all-reduce', async () => {
       const withAllReduce = await trainSingleRank(await build(everything, 8));
       const training = await build(everything, 8, { singleRank: true });
       const undisturbed = await trainSingleRank(training);
       const stopped = await trainSingleRank(training, { stopAfter: () => 7 });
       assert.deepEqual([stopped.finished.stopped, stopped.finished.state.step], [true, 7]);
-      const states = postedOf(undisturbed, 'snapshot').map(({ state }) => state);
+      const states = postedOf(undisturbed, 'checkpoint').map(({ state }) => state);
       assert.deepEqual(
         states.map(({ step }) => step),
         [5, 10],

@@ -23,7 +23,7 @@ export interface Validator {
 
 /** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
-  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, snapshotLock }: RunRequest,
+  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, stateLock }: RunRequest,
   trainer: Trainer,
   checkpointer: Checkpointer,
 ): Validator | undefined {
@@ -72,11 +72,11 @@ export function openValidator(
     // Ranks with sharded weights agree on a stop, so either all of them generate or none.
     if (measures !== undefined) await generate(step);
     // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
-    const mustWait = () => savesBest && snapshotLock?.isHeld === true && !isStopping();
-    while (mustWait()) await Promise.race([snapshotLock?.released(), setTimeout(stopPollMs)]);
+    const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
+    while (mustWait()) await Promise.race([stateLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;
     if (decision === undefined) return trainer.stop();
-    if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.snapshot() });
+    if (decision.isBest && savesBest) post({ kind: 'best', state: checkpointer.copyState() });
     if (step < steps && decision.stopReason !== undefined) trainer.stop(decision.stopReason);
   };
   const begin = async () => {

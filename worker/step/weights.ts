@@ -120,7 +120,7 @@ export class Weights {
 
   /**
    * Throws {@link NonFiniteError} if a compiled update up to `step` has made a variable non-finite. Reads all variables
-   * from `saved` or else from the device, so call it only for a snapshot or after a non-finite result.
+   * from `saved` or else from the device, so call it only for a checkpoint or after a non-finite result.
    */
   diagnose(step: number, saved?: TrainingState): void {
     if (this.#engine.compiler === undefined || step < this.#start) return;

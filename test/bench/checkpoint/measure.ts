@@ -16,7 +16,7 @@ export async function trainAndKill(rig: WorkerRig, job: WorkerGroupOptions, chec
     const firstStepSeconds = (performance.now() - startedMs) / 1000;
     await first.waitForOutput(new RegExp(`(wrote \\S*step-[^]*?){${checkpoints}}`));
     const peakResidentBytes = Math.max(...workers.map(peakResidentOf));
-    const pauseSeconds = [...first.output.matchAll(/snapshot of step \d+ took (\S+) s/g)].map(([, seconds]) =>
+    const pauseSeconds = [...first.output.matchAll(/checkpoint of step \d+ took (\S+) s/g)].map(([, seconds]) =>
       Number(seconds),
     );
     return { firstStepSeconds, peakResidentBytes, pauseSeconds, log: outputs(workers) };

@@ -14,7 +14,7 @@ import type { MetricSum } from '../../../worker/membership/generated/control.ts'
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { DeviceReducer, HostReducer } from '../../../worker/step/gradient-reducer.ts';
 import { runTraining } from '../../../worker/step/run.ts';
-import { SnapshotLock } from '../../../worker/step/snapshot-lock.ts';
+import { StateLock } from '../../../worker/step/state-lock.ts';
 import { cases } from './cases.ts';
 import { type ProgramSpec, randomProgram } from './programs.ts';
 import { languageModel, quantizedModel, shardedProgram } from './sharded-program.ts';
@@ -184,7 +184,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     checkpointEverySeconds: job.checkpointEverySeconds,
     clock: () => 1000 * (batches + ++clockReads * (job.clockReadSeconds ?? 0)),
     post: (event) => {
-      if (event.kind === 'snapshot') checkpoints.push(event.state);
+      if (event.kind === 'checkpoint') checkpoints.push(event.state);
       if (event.kind === 'completions') completions.push(...event.samples.map(({ completion }) => completion));
       if (event.kind === 'warning' && event.reason !== undefined) warnings.push(event.reason);
       if (event.kind !== 'step') return;
@@ -192,7 +192,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
       if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
     },
-    snapshotLock: interruption && new SnapshotLock(),
+    stateLock: interruption && new StateLock(),
     stopAfter: () => ((job.stoppedRank ?? rank) === rank ? job.stopAfter : undefined),
     reportValidation: async (report) => {
       ({ measures } = report);

@@ -37,7 +37,7 @@ async function train(from?: TrainingState) {
     steps,
     checkpointEverySteps: steps / 2,
     clock: () => performance.now(),
-    post: (message: FromCompute) => void (message.kind === 'snapshot' && snapshots.push(message.state)),
+    post: (message: FromCompute) => void (message.kind === 'checkpoint' && snapshots.push(message.state)),
     stopAfter: () => undefined,
   });
   engine.dispose();

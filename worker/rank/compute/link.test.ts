@@ -37,7 +37,7 @@ describe('ComputeLink', () => {
   it('cancels pending GPU collectives, which would block thread termination', async () => {
     const code = `
       import { parentPort } from 'node:worker_threads';
-      parentPort.on('message', ({ watch }) => parentPort.postMessage({ kind: 'snapshot', state: watch.cancelled }));`;
+      parentPort.on('message', ({ watch }) => parentPort.postMessage({ kind: 'checkpoint', state: watch.cancelled }));`;
     const entry = new URL(`data:text/javascript,${encodeURIComponent(code)}`);
     const cancelled = await new Promise<Int32Array>((resolve) => {
       const onReport = (report: object) => resolve((report as { state: Int32Array }).state);

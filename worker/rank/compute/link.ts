@@ -95,7 +95,7 @@ export class ComputeLink {
     this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
-  /** Trains from the state buffer, which snapshots overwrite. Resolves when training has finished or stopped. */
+  /** Trains from the state buffer, which checkpoints overwrite. Resolves when training has finished or stopped. */
   train(state: TrainingState, allReduce: GradientAllReduce): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     void this.#release();
@@ -115,9 +115,9 @@ export class ComputeLink {
     this.#post({ kind: 'validationDecision', decision });
   }
 
-  /** Tells the thread whether all ranks can take the snapshot that it has proposed. */
+  /** Tells the thread whether all ranks can take the checkpoint that it has proposed. */
   answerProposal(isAgreed: boolean): void {
-    this.#post({ kind: 'snapshotDecision', isAgreed });
+    this.#post({ kind: 'checkpointDecision', isAgreed });
   }
 
   async close(): Promise<void> {
@@ -153,7 +153,7 @@ export class ComputeLink {
     if (message.kind === 'failed') return this.#fail(new WorkerError(message));
     if (message.kind === 'storeRequest') return void this.#serveStore(message);
     this.#handlers.onReport(message as Report);
-    if (message.kind === 'snapshot' || message.kind === 'best') void this.#release();
+    if (message.kind === 'checkpoint' || message.kind === 'best') void this.#release();
   }
 
   async #release(): Promise<void> {

@@ -39,7 +39,7 @@ export type ToCompute =
   /** The response to both is `baseDone`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
-  /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `snapshot` and `best`. */
+  /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `checkpoint` and `best`. */
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
@@ -52,7 +52,7 @@ export type ToCompute =
   | { kind: 'stop'; afterStep: number }
   /** The group's validation decision. */
   | { kind: 'validationDecision'; decision: ValidationOutcome }
-  | { kind: 'snapshotDecision'; isAgreed: boolean }
+  | { kind: 'checkpointDecision'; isAgreed: boolean }
   | ({ kind: 'storeResponse' } & Call<Uint8Array | undefined>);
 
 /** This rank's GPU is connected to all peers. */
@@ -90,8 +90,8 @@ export interface PretrainedWeights {
 /** Compute thread → main thread. */
 export type FromCompute =
   | ({ kind: 'progress' } & StartupProgress)
-  /** See `RunRequest.agreeOnSnapshot`. The response is `snapshotDecision`. */
-  | { kind: 'snapshotProposal'; isReady: boolean }
+  /** See `RunRequest.agreeOnCheckpoint`. The response is `checkpointDecision`. */
+  | { kind: 'checkpointProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   | PretrainedWeights
   /** Sent before a plan for a GPU compiles, also if its pool is too small. */

@@ -80,7 +80,7 @@ async function run(training: CompiledTraining, state = initialState(training)): 
     checkpointEverySteps: 5,
     clock: () => performance.now(),
     post: (message: FromCompute) => {
-      if (message.kind === 'snapshot') snapshots.push(message.state);
+      if (message.kind === 'checkpoint') snapshots.push(message.state);
       if (message.kind === 'step' && message.warning !== undefined) warnings.push(message.warning);
     },
     stopAfter: () => undefined,

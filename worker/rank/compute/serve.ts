@@ -49,7 +49,7 @@ import type { ValidationOutcome } from '../../program/validation/early-stopping.
 import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
-import { SnapshotLock } from '../../step/snapshot-lock.ts';
+import { StateLock } from '../../step/state-lock.ts';
 import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
@@ -90,7 +90,7 @@ class Compute {
     get: (key) => this.#storeCalls.call({ key }),
     put: async (key, executable) => void (await this.#storeCalls.call({ key, executable })),
   };
-  readonly #snapshotLock = new SnapshotLock();
+  readonly #stateLock = new StateLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
   #traced: TracedTraining | undefined;
   #base: BaseWeights | undefined;
@@ -100,7 +100,7 @@ class Compute {
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
-  #snapshotDecision = Promise.withResolvers<boolean>();
+  #checkpointDecision = Promise.withResolvers<boolean>();
   /** Set while training waits for a validation decision. */
   #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
@@ -142,7 +142,7 @@ class Compute {
         this.#base!.upload(message.state.tensors);
         return this.#post({ kind: 'baseDone' });
       case 'release':
-        return this.#snapshotLock.release();
+        return this.#stateLock.release();
       case 'keepSnapshots':
         this.#snapshotBuffer = { tensors: message.state.tensors, step: message.step };
         return;
@@ -156,8 +156,8 @@ class Compute {
         // is the exception: every rank runs it.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
-      case 'snapshotDecision':
-        return this.#snapshotDecision.resolve(message.isAgreed);
+      case 'checkpointDecision':
+        return this.#checkpointDecision.resolve(message.isAgreed);
       case 'validationDecision':
         this.#pendingValidation?.resolve(message.decision);
     }
@@ -289,7 +289,7 @@ class Compute {
     const steps = totalSteps(config.training, training.data.samples, state);
     this.#built = { training, config, steps };
     this.#stepsDone = state.step;
-    this.#snapshotLock.acquire();
+    this.#stateLock.acquire();
     const isLarge = totalBytes(state.tensors) > smallStateBytes;
     const isSharded = shardCount(stateLayout(training)) !== undefined;
     if (isLarge && (config.rank === 0 || isSharded)) this.#pin(state);
@@ -298,8 +298,8 @@ class Compute {
     const finished = await runTraining({
       training,
       // Without the lock, a saver may drop a queued state that the savers of other ranks write.
-      snapshotLock: isLarge || isSharded ? this.#snapshotLock : undefined,
-      agreeOnSnapshot: isSharded ? (isReady) => this.#proposeSnapshot(isReady) : undefined,
+      stateLock: isLarge || isSharded ? this.#stateLock : undefined,
+      agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
       state: { ...state, frozen: [...(state.frozen ?? []), ...base.unused] },
       uploaded: base.uploaded,
@@ -318,13 +318,13 @@ class Compute {
     this.#post(finished);
   }
 
-  /** Page-locks the part of the state buffer that snapshots overwrite. */
+  /** Page-locks the part of the state buffer that checkpoints overwrite. */
   #pin({ tensors }: Start['state']): void {
     const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
     try {
       this.#requireBuilt().training.request.engine.compiler?.pin(memory);
     } catch (error) {
-      // Takes the page faults now, instead of during the first snapshot.
+      // Takes the page faults now, instead of during the first checkpoint.
       for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);
       this.#post({
         kind: 'warning',
@@ -333,10 +333,10 @@ class Compute {
     }
   }
 
-  #proposeSnapshot(isReady: boolean): Promise<boolean> {
-    this.#snapshotDecision = Promise.withResolvers();
-    this.#post({ kind: 'snapshotProposal', isReady });
-    return this.#snapshotDecision.promise;
+  #proposeCheckpoint(isReady: boolean): Promise<boolean> {
+    this.#checkpointDecision = Promise.withResolvers();
+    this.#post({ kind: 'checkpointProposal', isReady });
+    return this.#checkpointDecision.promise;
   }
 
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
@@ -353,7 +353,7 @@ class Compute {
 
   #post(message: FromCompute): void {
     if (message.kind === 'step') this.#stepsDone = message.step;
-    if (message.kind === 'snapshot' || message.kind === 'best') this.#snapshotLock.acquire();
+    if (message.kind === 'checkpoint' || message.kind === 'best') this.#stateLock.acquire();
     this.#port.postMessage(packMessage(message));
   }
 }

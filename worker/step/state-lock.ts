@@ -1,5 +1,5 @@
 /** Keeps the compute thread from overwriting the state buffer while the checkpoint writer reads it. */
-export class SnapshotLock {
+export class StateLock {
   #readers = 0;
   #released = Promise.withResolvers<void>();
 
