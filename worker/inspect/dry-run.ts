@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import { textOf } from '../errors/program-error.ts';
 import { answeringQuestions } from '../io/hub/rank0.ts';
-import { describeFolder } from '../models/hugging-face/model-source.ts';
+import { describeFolder } from '../models/hugging-face/folder-description.ts';
 import { withLocation } from '../program/error-location.ts';
 import type { DryRunMessage, DryRunReports, DryRunResult, DryRunTask } from './dry-run-thread.ts';
 import type { DryRunListeners } from './local-job.ts';

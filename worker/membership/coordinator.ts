@@ -106,7 +106,7 @@ export class Coordinator {
       fetchExecutable: (call) => void this.#fetchExecutable(call),
       describeFolder: (call) => void this.#describeFolder(call),
       pinRevision: ({ request }, callback) =>
-        void this.pinRevision(request).then((pinned) => callback(null, pinned), callback),
+        void this.#pinRevision(request).then((pinned) => callback(null, pinned), callback),
     };
     this.#server.addService({ ...ControlService, join: { ...ControlService.join, responseSerialize } }, service);
     this.#lastTickMs = options.clock();
@@ -118,11 +118,6 @@ export class Coordinator {
     this.#state = { chunks, pendingRanks: new Set(ranks), onSent };
     this.#stateOffered.resolve();
     return this.#stateSent.promise;
-  }
-
-  async pinRevision({ hello, name, commit }: Revision): Promise<Revision> {
-    if (!this.#isOfAttempt(hello)) throw new Error('no revisions for this job and attempt');
-    return { hello, name, commit: (await this.#options.pinRevision?.(name, commit)) ?? commit };
   }
 
   /** Publishes rank 0's executables by key, and answers the ranks that wait for them. */
@@ -279,6 +274,11 @@ export class Coordinator {
     const entry = (await this.#executables.promise).get(call.request.key);
     await stream(call, entry === undefined ? [] : [entry]);
     call.end();
+  }
+
+  async #pinRevision({ hello, name, commit }: Revision): Promise<Revision> {
+    if (!this.#isOfAttempt(hello)) throw new Error('no revisions for this job and attempt');
+    return { hello, name, commit: (await this.#options.pinRevision?.(name, commit)) ?? commit };
   }
 
   async #describeFolder(call: FetchCall<FolderRequest>): Promise<void> {

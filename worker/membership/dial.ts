@@ -42,7 +42,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
     describeFolder: () => Promise.reject(new Error('rank 0 reads folders itself')),
-    pinRevision: (request) => coordinator.pinRevision(request),
+    pinRevision: () => Promise.reject(new Error('rank 0 pins revisions itself')),
     close: () => end.lost('ended'),
   };
 }

@@ -61,9 +61,11 @@ const maxCharacters = 2048;
  */
 const maxBlameMs = 3000;
 
-/** One rank's side of the control protocol. Call the methods in declaration order. */
+/** One rank's side of the control protocol. Call the methods in declaration order. Questions wait for the join. */
 export class Member {
   readonly #options: MemberOptions;
+  /** Stays pending if the attempt ends first. A thread that got no executable would start to compile in vain. */
+  readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
   readonly #start = Promise.withResolvers<Start>();
@@ -118,6 +120,7 @@ export class Member {
       );
     }
     this.#link = response.link;
+    this.#joined.resolve(response.link);
     this.#lastSeenMs = clock();
     this.#lastTickMs = clock();
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
@@ -125,14 +128,14 @@ export class Member {
 
   /** Proposes a commit for a revision of a Hub model. Resolves to the one that rank 0 has recorded for the job. */
   async pinRevision(name: string, commit: string | undefined): Promise<string | undefined> {
-    if (this.#link === undefined) throw new Error('pinRevision before join');
-    return (await this.orEnd(this.#link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
+    const link = await this.#joined.promise;
+    return (await this.orEnd(link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
   }
 
   /** Resolves to rank 0's description of a model's folder, as JSON. */
   async describeFolder(name: string): Promise<string> {
-    if (this.#link === undefined) throw new Error('describeFolder before join');
-    const reading = this.#link.describeFolder({ hello: this.#options.hello, name }).catch(({ message }: Error) => {
+    const link = await this.#joined.promise;
+    const reading = link.describeFolder({ hello: this.#options.hello, name }).catch(({ message }: Error) => {
       throw new MembershipError('peerLost', `could not fetch the files of ${name} from rank 0: ${message}`, 0);
     });
     return new TextDecoder().decode(await this.orEnd(reading));
@@ -140,8 +143,8 @@ export class Member {
 
   /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
-    if (this.#link === undefined) throw new Error('fetchExecutable before join');
-    const entry = await this.orEnd(this.#link.fetchExecutable({ hello: this.#options.hello, key }));
+    const link = await this.#joined.promise;
+    const entry = await this.orEnd(link.fetchExecutable({ hello: this.#options.hello, key }));
     return entry.length === 0 ? undefined : entry;
   }
 
@@ -196,9 +199,10 @@ export class Member {
     this.#link?.send({ $case: 'validationReport', value });
   }
 
-  /** Sends a warning to rank 0, which reports it to the operator. */
+  /** Once this rank has joined, sends a warning to rank 0, which reports it to the operator. */
   warn({ reason, message }: Warning): void {
-    this.#link?.send({ $case: 'warning', value: { reason, message: message.slice(0, maxCharacters) } });
+    const value = { reason, message: message.slice(0, maxCharacters) };
+    void this.#joined.promise.then((link) => link.send({ $case: 'warning', value }));
   }
 
   /**

@@ -48,8 +48,8 @@ export class Attempts {
     for (;;) {
       const { config, stopping, engine } = this.#context;
       const unwind = new AsyncDisposableStack();
-      const attempt = { telemetry: this.#telemetry, retained, build, open: resources, unwind };
-      const termination = await work(this.#context, attempt).catch(terminationOf);
+      const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
+      const termination = await work(this.#context, attempt, build).catch(terminationOf);
       const isInvited = retained.announcements.latest.attempt > this.current;
       // tfjs-node's addon is bound to the first thread that loads it.
       if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))

@@ -5,8 +5,8 @@ import { digestWeights } from '../../../worker/checkpoint/digest.ts';
 import { allocateState } from '../../../worker/checkpoint/state-buffer.ts';
 import type { Channels } from '../../../worker/communication/channels.ts';
 import type { BuildSummary } from '../../../worker/compile/summary.ts';
-import { ComputeLink, type Finished } from '../../../worker/rank/compute/link.ts';
-import { FirstFailure } from '../../../worker/rank/work.ts';
+import { ComputeLink, type Finished, type StepEvent } from '../../../worker/rank/compute/link.ts';
+import { FirstFailure } from '../../../worker/rank/attempt.ts';
 import type { StepDone } from '../../../worker/step/messages.ts';
 import { runRank } from '../rank-main.ts';
 import type { FromRank, RankCommand, TrainedRank } from '../rank-messages.ts';
@@ -45,14 +45,8 @@ await runRank(async (command, channels) => {
 async function build({ config, engine, settings, overrides, compiles }: Command<'build'>): Promise<FromRank> {
   setEnvironmentData('overrides', overrides);
   compute = new ComputeLink(new URL('./train-rank-thread.ts', import.meta.url), {
-    store: openBenchStore(compiles ? 0 : 600_000),
-    onReport: (report) => {
-      if (report.kind === 'warning') console.error(report.message);
-      if (report.kind === 'recorded') recorded.push(report.recorded);
-      if (report.kind !== 'step') return;
-      done.push({ step: report, reportedMs: performance.now() });
-      if (report.warning !== undefined) console.error(report.warning);
-    },
+    executables: openBenchStore(compiles ? 0 : 600_000),
+    onNotice: (notice) => notice.kind === 'warning' && console.error(notice.message),
     onFailure: failure.fail,
   });
   built = await compute.build(config, engine, settings);
@@ -90,7 +84,15 @@ async function start({ plan, constants }: Command<'train' | 'warm-up'>, channels
     built.device === undefined
       ? { kind: 'host', shared: await channels.open(plan) }
       : { kind: 'device', plan, constants },
+    { onEvent },
   );
+}
+
+function onEvent(event: StepEvent): void {
+  if (event.kind === 'recorded') recorded.push(event.recorded);
+  if (event.kind !== 'step') return;
+  done.push({ step: event, reportedMs: performance.now() });
+  if (event.warning !== undefined) console.error(event.warning);
 }
 
 async function warmUp(command: Command<'warm-up'>, channels: Channels): Promise<FromRank> {

@@ -3,7 +3,8 @@ import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker }
 
 /*
  * Every thread of every rank and attempt opens a program's models and datasets, and all must see the same files. So a
- * thread asks its main thread, which asks rank 0.
+ * thread asks its main thread, which has the answers of rank/start/rank0.ts. The channel is ambient, because a program
+ * calls `fromPretrained` without a context.
  */
 
 /** What rank 0 decides for a job. */
@@ -13,7 +14,7 @@ export interface Rank0Questions {
    * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
    */
   pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
-  /** Returns the JSON of `describeFolder` in hugging-face/model-source.ts. */
+  /** Returns the JSON of `describeFolder` in hugging-face/folder-description.ts. */
   describeFolder: (name: string) => Promise<string>;
 }
 

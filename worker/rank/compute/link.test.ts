@@ -9,7 +9,7 @@ describe('ComputeLink', () => {
   });
 
   const never = () => assert.fail('unexpected callback');
-  const handlers = { onReport: never, onFailure: never };
+  const handlers = { onNotice: never, onFailure: never };
 
   /** Runs `code` as the compute thread and returns its failure. */
   const terminationOf = (code: string) =>
@@ -37,11 +37,11 @@ describe('ComputeLink', () => {
   it('cancels pending GPU collectives, which would block thread termination', async () => {
     const code = `
       import { parentPort } from 'node:worker_threads';
-      parentPort.on('message', ({ watch }) => parentPort.postMessage({ kind: 'checkpoint', state: watch.cancelled }));`;
+      parentPort.on('message', ({ watch }) => parentPort.postMessage({ kind: 'progress', state: watch.cancelled }));`;
     const entry = new URL(`data:text/javascript,${encodeURIComponent(code)}`);
     const cancelled = await new Promise<Int32Array>((resolve) => {
-      const onReport = (report: object) => resolve((report as { state: Int32Array }).state);
-      const link = new ComputeLink(entry, { ...handlers, onReport });
+      const onNotice = (notice: object) => resolve((notice as { state: Int32Array }).state);
+      const link = new ComputeLink(entry, { ...handlers, onNotice });
       links.push(link);
       void link.connect(new Uint8Array(), 1000);
     });

@@ -19,21 +19,31 @@ export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
 type Response = Extract<
   FromCompute,
-  { kind: 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }
+  { kind: 'pretrained' | 'layout' | 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }
 >;
 
-/** Events that the compute thread emits during compilation and training. */
-export type Report = Exclude<FromCompute, Response | { kind: 'failed' | 'storeRequest' }>;
+const noticeKinds = ['progress', 'phase', 'reserved', 'warning'] as const;
+const isNotice = (message: FromCompute): message is Notice => noticeKinds.some((kind) => kind === message.kind);
+
+/** What the compute thread may emit at any time. */
+export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }>;
+
+/** What it emits only while it trains. */
+export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
 /** A question without a handler is answered by each thread on its own. */
 export interface ComputeHandlers extends Partial<Rank0Questions> {
   /** If omitted, the thread compiles every executable. */
-  store?: ExecutableStore;
-  onReport: (report: Report) => void;
-  /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
-  flush?: () => Promise<void> | undefined;
+  executables?: ExecutableStore;
+  onNotice: (notice: Notice) => void;
   /** Called if the thread fails or exits unexpectedly. */
   onFailure: (error: WorkerError) => void;
+}
+
+interface TrainingHandlers {
+  onEvent: (event: StepEvent) => void;
+  /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
+  flush?: () => Promise<void> | undefined;
 }
 
 /** The main thread's handle to the compute thread. */
@@ -45,8 +55,12 @@ export class ComputeLink {
   /** See AllReduceWatchdog. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
-  #training = false;
+  #training: TrainingHandlers | undefined;
   #stopAfter: number | undefined;
+  /** Resolves during {@link build}, if the model has such weights. */
+  readonly pretrained = this.#next('pretrained');
+  /** Resolves during {@link build}, for the first plan that compiles. */
+  readonly firstLayout = this.#next('layout');
 
   /** @param entry module of the compute thread */
   constructor(entry: URL, handlers: ComputeHandlers) {
@@ -96,10 +110,10 @@ export class ComputeLink {
   }
 
   /** Trains from the state buffer, which checkpoints overwrite. Resolves when training has finished or stopped. */
-  train(state: TrainingState, allReduce: GradientAllReduce): Promise<Finished> {
+  train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
+    this.#training = handlers;
     void this.#release();
-    this.#training = true;
     if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
     return finished;
   }
@@ -133,7 +147,7 @@ export class ComputeLink {
 
   /** Without a store, every `get` misses. */
   async #serveStore({ id, body: { key, executable } }: Extract<FromCompute, { kind: 'storeRequest' }>): Promise<void> {
-    const { store } = this.#handlers;
+    const store = this.#handlers.executables;
     if (executable !== undefined) await store?.put(key, executable);
     this.#post({ kind: 'storeResponse', id, body: executable === undefined ? await store?.get(key) : undefined });
   }
@@ -144,6 +158,10 @@ export class ComputeLink {
 
   #request<Kind extends Response['kind']>(message: ToCompute, kind: Kind): Promise<Extract<Response, { kind: Kind }>> {
     this.#post(message);
+    return this.#next(kind);
+  }
+
+  #next<Kind extends Response['kind']>(kind: Kind): Promise<Extract<Response, { kind: Kind }>> {
     return new Promise((resolve) => this.#awaited.set(kind, resolve));
   }
 
@@ -152,12 +170,13 @@ export class ComputeLink {
     if (resolve !== undefined) return resolve(message as never);
     if (message.kind === 'failed') return this.#fail(new WorkerError(message));
     if (message.kind === 'storeRequest') return void this.#serveStore(message);
-    this.#handlers.onReport(message as Report);
+    if (isNotice(message)) return this.#handlers.onNotice(message);
+    this.#training?.onEvent(message as StepEvent);
     if (message.kind === 'checkpoint' || message.kind === 'best') void this.#release();
   }
 
   async #release(): Promise<void> {
-    await this.#handlers.flush?.();
+    await this.#training?.flush?.();
     this.#post({ kind: 'release' });
   }
 

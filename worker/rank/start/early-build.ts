@@ -2,35 +2,29 @@ import type { IdentifiedBuild } from '../../compile/summary.ts';
 import { type ComputeHandlers, ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
 import { withMemoryCache } from './executables.ts';
+import type { Rank0 } from './rank0.ts';
 
-/** A compute thread that builds the model before its attempt is known. Its events are queued until {@link attach}. */
+/**
+ * A compute thread that builds the model before its attempt is known, as a survivor does while it waits for a
+ * replacement. Its questions and events wait for {@link attach}.
+ */
 export class EarlyBuild {
   readonly compute: ComputeLink;
   readonly building: Promise<IdentifiedBuild>;
-  readonly #attached = Promise.withResolvers<Required<ComputeHandlers>>();
-  #handlers: ComputeHandlers | undefined;
+  readonly #attached = Promise.withResolvers<Rank0 & Pick<ComputeHandlers, 'onNotice' | 'onFailure'>>();
+  readonly attach = this.#attached.resolve;
 
   /** @param executables see `Retained` */
   constructor({ config, engine, settings }: Context, executables: Map<string, Uint8Array>) {
-    const { promise } = this.#attached;
-    const deliver = (event: (handlers: ComputeHandlers) => void) =>
-      this.#handlers ? event(this.#handlers) : void promise.then(event);
+    const { promise: attached } = this.#attached;
+    const store = attached.then((rank0) => rank0.executables);
     this.compute = new ComputeLink(new URL('../compute/thread.ts', import.meta.url), {
-      store: withMemoryCache(
-        executables,
-        promise.then(({ store }) => store),
-      ),
-      pinRevision: async (revision, proposed) => await (await promise).pinRevision(revision, proposed),
-      describeFolder: async (name) => await (await promise).describeFolder(name),
-      onReport: (report) => deliver(({ onReport }) => onReport(report)),
-      onFailure: (error) => deliver(({ onFailure }) => onFailure(error)),
-      flush: () => this.#handlers?.flush?.(),
+      executables: withMemoryCache(executables, store),
+      pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
+      describeFolder: async (name) => await (await attached).describeFolder(name),
+      onNotice: async (notice) => (await attached).onNotice(notice),
+      onFailure: async (error) => (await attached).onFailure(error),
     });
     this.building = this.compute.build(config, engine, settings);
-  }
-
-  attach(handlers: Required<ComputeHandlers>): void {
-    this.#handlers = handlers;
-    this.#attached.resolve(handlers);
   }
 }

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict';
 import { credentials } from '../../../test/security/credentials.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
+import { type Attempt, FirstFailure } from '../attempt.ts';
 import type { InitializeRequest } from '../compute/initialize.ts';
-import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';
-import type { Retained } from '../group/retained.ts';
 import type { PretrainedFiles } from '../state/initial-weights.ts';
-import { EarlyLoad } from './early-load.ts';
+import { loadEarly } from './early-load.ts';
 
 const worldSize = 4;
 const ranks = [...Array(worldSize).keys()];
@@ -34,6 +33,7 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
   using open = new DisposableStack();
   const allGather = openAllGather();
   const reads = new Map<number, number | undefined>();
+  const built = Promise.withResolvers<number>();
   const loads = ranks.map((rank) => {
     const config = {
       rank,
@@ -41,10 +41,10 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
       training: { program: { builtin: 'causal-lm' } },
       checkpoint: { directory: '/c' },
     };
-    const context = { config, environment: { podIp: host }, settings: { device } } as Context;
     const member = { allGather: (channel: string, value: string) => allGather(rank, channel, value) };
     const group = { member, credentials, host: async () => host, rank0: () => '' } as unknown as Group;
     const files = {
+      source: rank === withOtherWeights ? undefined : { name: 'test/llama' },
       fetchIfNewJob: async () => isNewJob,
       fetch: async () => [],
       canShareReading: () => true,
@@ -54,17 +54,32 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
       reads.set(rank, initialWeights?.reader?.index);
       return { kind: 'initialized' } as const;
     };
-    const retained = { buffer: rank === survivor ? { step: 3, tensors: [] } : undefined } as Retained;
-    return new EarlyLoad(context, { compute: { initialize }, files, retained, joined: Promise.resolve(group), open });
+    const attempt = {
+      config,
+      environment: { podIp: host },
+      settings: { device },
+      compute: { initialize, firstLayout: rank === 0 ? { layout: layoutOf(0, shards) } : new Promise(() => {}) },
+      retained: { buffer: rank === survivor ? { step: 3, tensors: [] } : undefined },
+      failure: new FirstFailure(),
+      shardServices: open,
+    } as unknown as Attempt;
+    // A rank awaits its build only after it has loaded.
+    const loaded = Promise.withResolvers<void>();
+    const building = {
+      // biome-ignore lint/suspicious/noThenProperty: it observes when it is awaited
+      then: (resolve: (summary: object) => void) => {
+        loaded.resolve();
+        void built.promise.then((count) => resolve({ layout: layoutOf(rank, count) }));
+      },
+    } as Promise<never>;
+    const loading = loadEarly(attempt, group, files, building);
+    return { loading, isIdle: Promise.race([loading, loaded.promise]) };
   });
-  loads[0]!.propose(layoutOf(0, shards));
-  await Promise.all(
-    loads.map((each, rank) =>
-      rank === withOtherWeights ? each.take(layoutOf(rank, shards)) : each.start('test/llama'),
-    ),
-  );
-  const haveLoaded = (count: number) =>
-    Promise.all(loads.map(async (each, rank) => (await each.take(layoutOf(rank, count))) !== undefined));
+  await Promise.all(loads.map(({ isIdle }) => isIdle));
+  const haveLoaded = (count: number) => {
+    built.resolve(count);
+    return Promise.all(loads.map(async ({ loading }) => (await loading) !== undefined));
+  };
   return {
     reads: ranks.filter((rank) => reads.has(rank)).map((rank) => reads.get(rank) ?? `all on ${rank}`),
     haveLoaded,

@@ -1,100 +1,90 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, hasShardedWeights, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
-import type { ComputeLink } from '../compute/link.ts';
-import type { Context } from '../context.ts';
+import { type Attempt, reportProgress } from '../attempt.ts';
 import type { Group } from '../group/group.ts';
-import type { Retained } from '../group/retained.ts';
-import { initializeWeights, type PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
+import { initializeWeights, PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
 import { exchangePieces } from '../state/shard-group.ts';
 
 /** A state buffer that holds the state of step 0. With sharded weights, only rank 0's has the replicated tensors. */
-export interface LoadedState {
-  layout: StateLayout;
+interface LoadedState {
   buffer: TrainingState;
   /** How the initial weights match the model. */
   match: MatchSummary | undefined;
 }
 
-interface Parts {
-  compute: Pick<ComputeLink, 'initialize'>;
-  files: PretrainedFiles;
-  retained: Retained;
-  /** Resolves once this rank has joined. */
-  joined: Promise<Group>;
-  /** Collects what must be closed before the next attempt. */
-  open: DisposableStack;
+export interface PreparedWeights {
+  pretrained: PretrainedFiles;
+  /** See {@link loadEarly}. */
+  loading: Promise<LoadedState | undefined>;
+}
+
+/** Starts to download and load the model's pretrained weights. Resolves once it is known whether it has any. */
+export async function prepareWeights(attempt: Attempt, group: Group, building: Promise<BuildSummary>): Promise<PreparedWeights> {
+  const { compute, failure } = attempt;
+  const weights = await failure.race(Promise.race([compute.pretrained, building.then(() => undefined)]));
+  const pretrained = new PretrainedFiles(attempt, weights, (download) => {
+    if (failure.hasFailed) throw new Error('the attempt has ended');
+    reportProgress(attempt, group, { download });
+  });
+  if (weights !== undefined) pretrained.prefetch().catch(failure.fail);
+  return { pretrained, loading: failure.watch(loadEarly(attempt, group, pretrained, building)) };
 }
 
 /**
- * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. The other ranks learn of its plan
- * only afterwards, so it tells them the layout of the state beforehand.
+ * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. All ranks must call it.
+ * @returns undefined if nothing was loaded, or if the search went on to another layout because the step did not fit
+ * @throws WorkerError or StorageError
  */
-export class EarlyLoad {
-  readonly #context: Context;
-  readonly #parts: Parts;
-  readonly #proposed = Promise.withResolvers<StateLayout>();
-  #loading: Promise<LoadedState | undefined> | undefined;
+export async function loadEarly(
+  attempt: Attempt,
+  group: Group,
+  files: PretrainedFiles,
+  building: Promise<Pick<BuildSummary, 'layout'>>,
+): Promise<LoadedState | undefined> {
+  const layout = await agreeOnLayout(attempt, group, files);
+  if (layout === undefined) return undefined;
+  const loaded = await load(attempt, group, files, layout);
+  return isDeepStrictEqual(layout, (await building).layout) ? loaded : undefined;
+}
 
-  constructor(context: Context, parts: Parts) {
-    this.#context = context;
-    this.#parts = parts;
-  }
+/**
+ * This rank's layout, once rank 0 has the files. The other ranks learn of its plan only after it has compiled.
+ * Undefined if the job has a checkpoint or a survivor, or if a rank has no pretrained weights, e.g. because
+ * `initialWeights` depends on a file that only rank 0 has.
+ */
+async function agreeOnLayout(
+  { config: { rank }, compute, retained, failure }: Attempt,
+  { member }: Group,
+  files: PretrainedFiles,
+): Promise<StateLayout | undefined> {
+  const mayLoad = files.source !== undefined && retained.buffer === undefined;
+  const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
+  const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
+  const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
+  // Waiting for the others would count their build as this rank's loading.
+  if (files.source === undefined) return undefined;
+  const answers = await answering;
+  if (answers.includes('')) return undefined;
+  return mapTensors(JSON.parse(answers[0]!) as StateLayout, ({ shard, ...tensor }) =>
+    shard === undefined ? tensor : { ...tensor, shard: { index: rank % shard.count, count: shard.count } },
+  );
+}
 
-  /** The ranks that have pretrained weights call it, before {@link take}. Throws WorkerError or StorageError. */
-  async start(source: string): Promise<void> {
-    this.#loading = this.#load(source);
-    await this.#loading;
-  }
-
-  /** Takes the layout of a plan that is about to compile. Only the first call on rank 0 has an effect. */
-  propose(layout: StateLayout): void {
-    this.#proposed.resolve(layout);
-  }
-
-  /** Undefined if nothing was loaded, or if the search went on to another layout because the step did not fit. */
-  async take(layout: StateLayout): Promise<LoadedState | undefined> {
-    const loaded = await (this.#loading ?? this.#decline());
-    this.#loading = undefined;
-    return isDeepStrictEqual(loaded?.layout, layout) ? loaded : undefined;
-  }
-
-  /** Other ranks may wait for this one's answer, e.g. if `initialWeights` depends on a file that only rank 0 has. */
-  async #decline(): Promise<undefined> {
-    const { member } = await this.#parts.joined;
-    member.allGather('layout', '').catch(() => {}); // the member reports the end of the attempt
-  }
-
-  async #load(source: string): Promise<LoadedState | undefined> {
-    const context = this.#context;
-    const { compute, files, retained, joined, open } = this.#parts;
-    const group = await joined;
-    const layout = await this.#agreeOnLayout(group);
-    if (layout === undefined) return undefined;
-    if (hasShardedWeights(layout)) {
-      const buffer = allocateState(layout);
-      using services = open.use(new DisposableStack());
-      const pieces = await exchangePieces(context, { group, retained }, buffer, services);
-      return { layout, buffer, match: await initializeWeights(context, compute, buffer, source, pieces, files) };
-    }
-    // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
-    const reads = context.config.rank === 0 || (context.settings.device === 'cpu' && files.areLocal);
-    if (!reads) return undefined;
+async function load(attempt: Attempt, group: Group, files: PretrainedFiles, layout: StateLayout): Promise<LoadedState | undefined> {
+  const { config, settings, compute, retained } = attempt;
+  const source = files.source!.name;
+  if (hasShardedWeights(layout)) {
     const buffer = allocateState(layout);
-    return { layout, buffer, match: await readInitialWeights(context, compute, buffer, source, files) };
+    using services = attempt.shardServices.use(new DisposableStack());
+    const pieces = await exchangePieces(attempt, { group, retained }, buffer, services);
+    return { buffer, match: await initializeWeights(attempt, compute, buffer, source, pieces, files) };
   }
-
-  /** This rank's layout, once rank 0 has the files. Undefined if the job has a checkpoint or a survivor. */
-  async #agreeOnLayout({ member }: Group): Promise<StateLayout | undefined> {
-    const { rank } = this.#context.config;
-    const { files, retained } = this.#parts;
-    const isNew = retained.buffer === undefined && (rank > 0 || (await files.fetchIfNewJob()));
-    const proposed = isNew && rank === 0 ? await this.#proposed.promise : {};
-    const answers = await member.allGather('layout', isNew ? JSON.stringify(proposed) : '');
-    if (answers.includes('')) return undefined;
-    return mapTensors(JSON.parse(answers[0]!) as StateLayout, ({ shard, ...tensor }) =>
-      shard === undefined ? tensor : { ...tensor, shard: { index: rank % shard.count, count: shard.count } },
-    );
-  }
+  // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
+  const reads = config.rank === 0 || (settings.device === 'cpu' && files.areLocal);
+  if (!reads) return undefined;
+  const buffer = allocateState(layout);
+  return { buffer, match: await readInitialWeights(attempt, compute, buffer, source, files) };
 }

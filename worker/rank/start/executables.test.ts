@@ -21,7 +21,7 @@ describe('sharing executables between ranks', () => {
   let member: Member;
   let ended: PromiseWithResolvers<Error>;
   let warnings: string[];
-  const peerStore = () => openPeerStore(Promise.resolve(member), (message) => warnings.push(message));
+  const peerStore = () => openPeerStore(member, (message) => warnings.push(message));
   const offer = async (executables: readonly Uint8Array[]) => {
     const offered = new Map<string, Uint8Array>();
     const store = withMemoryCache(offered, Promise.resolve(openRank0Store('/dev/null/unwritable', ignore)));

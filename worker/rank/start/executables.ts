@@ -63,18 +63,12 @@ export function openRank0Store(
   };
 }
 
-/**
- * The store of the other ranks. They compile what rank 0 lacks, such as the last batch of their validation shard.
- * @param joined resolves when this rank has joined the group
- */
-export function openPeerStore(
-  joined: Promise<Pick<Member, 'fetchExecutable'>>,
-  warn: (message: string) => void,
-): ExecutableStore {
+/** The store of the other ranks. They compile what rank 0 lacks, such as the last batch of their validation shard. */
+export function openPeerStore(member: Member, warn: (message: string) => void): ExecutableStore {
   return {
     async get(key) {
       try {
-        const entry = await (await joined).fetchExecutable(key);
+        const entry = await member.fetchExecutable(key);
         if (entry === undefined) return undefined;
         const executable = verifyChecksum(key, entry);
         if (executable === undefined) warn('an executable from rank 0 is corrupt, so this rank compiles it');

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { availableParallelism } from 'node:os';
-import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
-import { type Network, onlyEvaluates, type StartupPhase, type Transfer } from '@hayate/crds/worker-config.ts';
+import type { ReportedWarning } from '@hayate/crds/warnings.ts';
+import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
 import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
@@ -26,24 +26,24 @@ import { totalSteps } from '../../data/epochs.ts';
 import { peerLostError } from '../../errors/all-reduce-error.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
+import { type Attempt, openSaver, reportProgress, reportWarning } from '../attempt.ts';
 import type { ComputeLink } from '../compute/link.ts';
-import type { GradientAllReduce, StartupProgress } from '../compute/messages.ts';
-import { type Context, times } from '../context.ts';
+import type { GradientAllReduce } from '../compute/messages.ts';
+import { times } from '../context.ts';
 import { listenAddress } from '../environment.ts';
 import { diagnose } from '../fabric/diagnosis.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
-import type { Retained } from '../group/retained.ts';
 import { withNewestSnapshot } from '../rollback.ts';
 import { checkBaseFiles, loadBaseModel } from '../state/base-model.ts';
-import { expectsBroadcast, initializeWeights, type PretrainedFiles } from '../state/initial-weights.ts';
+import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
 import { resume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
 import type { Saver } from '../state/saver.ts';
-import type { ShardGroup } from '../state/shard-group.ts';
+import { openShardGroup, type Probed, type ShardGroup } from '../state/shard-group.ts';
 import { TransferCounter } from '../state/transfer-counter.ts';
 import { WorkerError } from '../termination.ts';
-import type { EarlyLoad } from './early-load.ts';
+import type { PreparedWeights } from './early-load.ts';
 
 export interface RendezvousResult {
   built: BuildSummary;
@@ -53,6 +53,9 @@ export interface RendezvousResult {
   constants: LinkConstants;
   allReduce: GradientAllReduce;
   state: TrainingState;
+  /** Set on rank 0, and on all ranks if the state is sharded. Not if the job only evaluates. */
+  saver: Saver | undefined;
+  shards: ShardGroup | undefined;
   /** Whether an earlier attempt already finished training. */
   isFinished: boolean;
   /** Result of the attempt that finished training. Set on rank 0 only. */
@@ -68,54 +71,35 @@ export interface RendezvousResult {
   initialWeights?: MatchSummary | undefined;
 }
 
+interface Parts extends PreparedWeights {
+  group: Group;
+  backend: Backend;
+  build: IdentifiedBuild;
+  /** That of rank 0. */
+  saver: Saver | undefined;
+  probed: Promise<Probed> | undefined;
+}
+
 /** Agrees with all ranks on endpoints, link constants, plan and initial state. See quorum.ts for the phases. */
-export async function rendezvous(
-  context: Context,
-  {
-    group,
-    backend,
-    compute,
-    openStorage,
-    onProgress,
-    onPhase,
-    pretrained,
-    earlyLoad,
-    retained,
-    build: { identity: identified, layout },
-  }: {
-    group: Group;
-    backend: Backend;
-    compute: ComputeLink;
-    /** Called once the ranks are known to have the same number of shards. */
-    openStorage: (
-      buffer: TrainingState,
-      reading: TransferCounter,
-    ) => Promise<{ saver: Saver | undefined; shards: ShardGroup | undefined }>;
-    /** Restarts the startup timeout. */
-    onProgress: (progress: StartupProgress) => void;
-    onPhase: (phase: StartupPhase) => void;
-    pretrained: PretrainedFiles;
-    earlyLoad: EarlyLoad;
-    retained: Retained;
-    build: IdentifiedBuild;
-  },
-): Promise<RendezvousResult> {
-  const { config } = context;
+export async function rendezvous(attempt: Attempt, parts: Parts): Promise<RendezvousResult> {
+  const { config, telemetry, compute, retained } = attempt;
+  const { group, backend, pretrained } = parts;
+  const { identity: identified, layout } = parts.build;
   const { member } = group;
-  const onDownload = (download: Transfer) => onProgress({ download });
+  const onDownload = (download: Transfer) => reportProgress(attempt, group, { download });
   const count = shardCount(layout);
-  onPhase('downloading');
+  telemetry.enter('downloading');
   if (pretrained.isDownloading) await pretrained.fetch();
-  onPhase('loading');
-  const loaded = await earlyLoad.take(layout);
-  onPhase('connecting');
+  telemetry.enter('loading');
+  const loaded = await parts.loading;
+  telemetry.enter('connecting');
   const offered = await retained.snapshots?.offer();
   const snapshot = offered === undefined ? undefined : { metadata: offered, port: retained.control?.port ?? 0 };
   const ranks = await member.sharePeerInfo({ ...backend.peerInfo, host: await group.host(), snapshot, shards: count });
   const buffer = loaded?.buffer ?? retained.buffer ?? allocateState(layout);
   retained.buffer = undefined;
   const reading = new TransferCounter('checkpoint', totalBytes(allTensors(buffer)), onDownload);
-  const { saver, shards } = await openStorage(buffer, reading);
+  const { saver, shards } = await openStorage(attempt, parts, buffer, reading);
   group.links.connecting(ranks);
   const { built, constants: measured } = await backend.connect(ranks);
   group.links.connected();
@@ -130,7 +114,7 @@ export async function rendezvous(
     constants,
   );
 
-  onPhase('loading');
+  telemetry.enter('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
   // Such a rank gets all weights from rank 0.
@@ -138,10 +122,10 @@ export async function rendezvous(
   const initialize = async (refersToBase?: boolean) =>
     lacksSource
       ? undefined
-      : await initializeWeights(context, compute, buffer, built.initialWeights, shards, pretrained, refersToBase);
-  const withProgram = { ...identified, program: [...context.program] };
+      : await initializeWeights(attempt, compute, buffer, built.initialWeights, shards, pretrained, refersToBase);
+  const withProgram = { ...identified, program: [...attempt.program] };
   const { restored, isRestored, savesNow } = await restoreWithPeers(
-    context,
+    attempt,
     { initial: buffer, steps, initialize, onRead: reading.add },
     withProgram,
     shards,
@@ -149,12 +133,12 @@ export async function rendezvous(
   // Reading a corrupt checkpoint may have overwritten a part of what was loaded.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const hasReplicated = isLoaded && !hasShardedWeights(layout);
-  const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(context, built);
+  const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(attempt, built);
   const needsWeights = !isRestored && !isLoaded && (!isEmpty || hasShardedWeights(layout));
   const initialWeights = needsWeights ? await initialize() : loaded?.match;
   if (config.rank === 0 && initialWeights !== undefined && !isRestored) await pretrained.checkAdapterBase();
   const { referenced, held } = await loadBaseModel(
-    context,
+    attempt,
     {
       built,
       compute,
@@ -163,25 +147,25 @@ export async function rendezvous(
       retained,
       shards,
       broadcast: backend.broadcast,
-      onProgress: (loading) => onProgress({ loading }),
+      onProgress: (loading) => reportProgress(attempt, group, { loading }),
     },
     restored,
     initialWeights,
   );
-  const newest = await withNewestSnapshot(context, retained, ranks, held, withProgram);
+  const newest = await withNewestSnapshot(attempt, retained, ranks, held, withProgram);
   // A job that only evaluates a base model neither reads nor writes its digests.
   const needsDigests = referenced.length > 0 && held.outcome === undefined && (isRestored || !onlyEvaluates(config));
-  const baseFiles = config.rank === 0 && needsDigests ? await checkBaseFiles(context, pretrained, newest) : undefined;
+  const baseFiles = config.rank === 0 && needsDigests ? await checkBaseFiles(attempt, pretrained, newest) : undefined;
   const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {
     state: local,
     history,
     warnings: raised,
-  } = resume(context, newest, identityAt(newest.state), steps(newest.state));
+  } = resume(attempt, newest, identityAt(newest.state), steps(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
-  if (config.rank === 0) for (const { message } of raised) context.log.warn(message);
+  if (config.rank === 0) for (const { message } of raised) attempt.log.warn(message);
   const warnings = config.rank === 0 ? withEarlier(raised, history?.warnings) : [];
   const stateDigest = isEmpty ? '' : await replicaDigest(local);
   saver?.markUnusable(unusable);
@@ -192,7 +176,7 @@ export async function rendezvous(
   if (savesNow) saver?.save(local, history && { ...history, warnings });
   const start = await member.ready({
     plan: [
-      { name: 'the training program', digest: sha256(context.program) },
+      { name: 'the training program', digest: sha256(attempt.program) },
       { name: 'the training settings', digest: trainingDigest(config) },
       ...sharedParts(withProgram),
       { name: 'the number of steps', digest: sha256({ steps: steps() }) },
@@ -207,13 +191,15 @@ export async function rendezvous(
         ? encodeMetadata({ ...local, history, warnings, identity: identityAt(local) })
         : undefined,
   });
-  const state = await broadcastState(context, { group, backend, compute }, local, start, onDownload);
+  const state = await broadcastState(attempt, parts, local, start, onDownload);
   retained.buffer = buffer;
   const common = {
     built,
     plan,
     constants,
     allReduce,
+    saver,
+    shards,
     isFinished: start.finished,
     identity: identityAt(state),
     warnings,
@@ -238,6 +224,22 @@ export async function rendezvous(
   };
 }
 
+/** Call it once the ranks are known to have the same number of shards. */
+async function openStorage(
+  attempt: Attempt,
+  { group, build, saver, probed }: Parts,
+  buffer: TrainingState,
+  reading: TransferCounter,
+): Promise<Pick<RendezvousResult, 'saver' | 'shards'>> {
+  if (shardCount(buffer) === undefined) return { saver, shards: undefined };
+  const { config, retained, failure, shardServices } = attempt;
+  const options = { group, retained, sharding: build.sharding, reading, probed, onFailure: failure.fail };
+  const shards = await openShardGroup(attempt, options, buffer, shardServices);
+  const writer = onlyEvaluates(config) ? undefined : (saver ?? openSaver(attempt, shards.directory));
+  writer?.setWriters(shards);
+  return { saver: writer, shards };
+}
+
 function sha256(value: object): string {
   return createHash('sha256').update(JSON.stringify(value)).digest('hex');
 }
@@ -249,9 +251,9 @@ const headerBytes = 1024;
  * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that
  * the transfer does not count against the timeout of the first all-reduce.
  */
-export async function broadcastState(
-  { config: { rank }, log }: Context,
-  { group: { member, coordinator }, backend, compute }: { group: Group; backend: Backend; compute: ComputeLink },
+async function broadcastState(
+  { config: { rank }, log, compute }: Attempt,
+  { group: { member, coordinator }, backend }: Parts,
   local: TrainingState,
   { step, stateDigest, fetching }: Start,
   onProgress: (progress: Transfer) => void,
@@ -301,25 +303,14 @@ export interface Backend {
   close: () => Promise<void>;
 }
 
-export interface BackendOptions {
-  group: Group;
-  compute: ComputeLink;
-  built: BuildSummary;
-  onFailure: (error: Error) => void;
-  onNetwork: (network: Network) => void;
-  onWarning: (warning: Warning) => void;
-}
-
 /** Uses NCCL if the engine has it, and comm threads otherwise. Throws AllReduceError `portInUse`. */
-export async function openBackend(context: Context, options: BackendOptions): Promise<Backend> {
-  const { device } = options.built;
-  return device === undefined ? await openChannels(context, options) : openNccl(context, options, device);
+export async function openBackend(attempt: Attempt, group: Group, built: BuildSummary): Promise<Backend> {
+  const { device } = built;
+  return device === undefined ? await openChannels(attempt, group, built) : openNccl(attempt, group, built, device);
 }
 
-async function openChannels(
-  { config, environment }: Context,
-  { group, built, onFailure, onNetwork }: BackendOptions,
-): Promise<Backend> {
+async function openChannels(attempt: Attempt, group: Group, built: BuildSummary): Promise<Backend> {
+  const { config, environment, telemetry, failure } = attempt;
   const channels = await startChannels({
     ...listenAddress(environment, config.communication.port + 1 + (environment.process ?? 0)),
     channels: Math.max(
@@ -335,7 +326,7 @@ async function openChannels(
     connectTimeoutMs: times.connectMs,
     transport: config.communication.transport,
   });
-  channels.onFailure(onFailure);
+  channels.onFailure(failure.fail);
   return {
     peerInfo: { device: 'cpu', library: '', uniqueId: new Uint8Array(), ncclHosts: [], ...channels.endpoint },
     device: 'cpu',
@@ -344,7 +335,7 @@ async function openChannels(
         ranks.map((peer) => ({ host: peer.host ?? '', port: peer.port, channels: peer.channels })),
       );
       const { name, reason } = channels.transport;
-      onNetwork({ name });
+      telemetry.connected({ name });
       const choices = [...built.choices, `all-reduce uses ${name}: ${reason}`];
       return { constants: await channels.calibrate(), built: { ...built, choices } };
     },
@@ -354,11 +345,8 @@ async function openChannels(
   };
 }
 
-function openNccl(
-  { config, environment, log, fabric }: Context,
-  { compute, built, onNetwork, onWarning }: BackendOptions,
-  device: DeviceHandshake,
-): Backend {
+function openNccl(attempt: Attempt, group: Group, built: BuildSummary, device: DeviceHandshake): Backend {
+  const { config, environment, log, fabric, telemetry, compute } = attempt;
   const { hosts: ncclHosts = [], node } = fabric?.() ?? {};
   return {
     peerInfo: { ...device, port: 0, channels: 0, ncclHosts, node, planHash: built.planHash },
@@ -374,8 +362,8 @@ function openNccl(
         const { network, warnings, failure } = diagnose(fabric());
         if (failure !== undefined) throw new WorkerError(failure);
         log.info(`NCCL uses the network ${network.name}; nodes: ${network.nodes}`);
-        onNetwork(network);
-        warnings.forEach(onWarning);
+        telemetry.connected(network);
+        for (const warning of warnings) reportWarning(attempt, group, warning);
       }
       return { constants, built };
     },

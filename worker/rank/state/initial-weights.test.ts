@@ -25,8 +25,8 @@ describe('the files of a model on the Hub', () => {
   async function prefetch(rank: number, checkpoint = {}) {
     const config = { rank, job: { uid: 'u' }, checkpoint: { directory: folder, ...checkpoint } };
     const context = { config, environment: {}, stopping: new AbortController().signal } as Context;
-    const files = new PretrainedFiles(context, () => {});
-    await files.prefetch(weights);
+    const files = new PretrainedFiles(context, weights, () => {});
+    await files.prefetch();
     return files;
   }
   const downloaded = () => hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();

@@ -17,7 +17,6 @@ import { shardNamesOf } from '../../models/files/read-weights.ts';
 import { digestBaseFiles } from '../../models/hugging-face/base-model.ts';
 import { parseJson } from '../../models/hugging-face/config.ts';
 import { fetchWeights, weightsFiles } from '../../models/hugging-face/load-weights.ts';
-import { describeFolder } from '../../models/hugging-face/model-source.ts';
 import { type DownloadProgress, maxBytesOf } from '../../models/hugging-face/repository.ts';
 import { failureOf } from '../../program/classify.ts';
 import { programDirectory } from '../../program/directory.ts';
@@ -37,17 +36,6 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
 
-/** Rank 0's answers about model folders. Each is read once, so that all ranks and threads see the same files. */
-export function folderDescriber(context: Pick<Context, 'config' | 'environment'>): (name: string) => Promise<string> {
-  const request = earlierModelRequest(context);
-  const answers = new Map<string, Promise<string>>();
-  return (name) => {
-    const answer = answers.get(name) ?? describeFolder(name, request).then((folder) => JSON.stringify(folder));
-    answers.set(name, answer);
-    return answer;
-  };
-}
-
 /**
  * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does
  * so on the main thread, while the compute thread plans and compiles.
@@ -55,21 +43,21 @@ export function folderDescriber(context: Pick<Context, 'config' | 'environment'>
 export class PretrainedFiles {
   readonly #context: Context;
   readonly #onProgress: (progress: DownloadProgress) => void;
-  #weights: PretrainedWeights | undefined;
+  readonly #weights: PretrainedWeights | undefined;
   #files: Promise<CachedFile[][]> | undefined;
   #isNewJob: Promise<boolean> | undefined;
   #paths: Promise<string[]> | undefined;
   #digests: Promise<BaseFile[]> | undefined;
 
   /** @param onProgress may throw to cancel the download */
-  constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
+  constructor(context: Context, weights: PretrainedWeights | undefined, onProgress: (progress: DownloadProgress) => void) {
     this.#context = context;
+    this.#weights = weights;
     this.#onProgress = onProgress;
   }
 
   /** Downloads them unless the job has a checkpoint, which may not need them. Throws WorkerError or StorageError. */
-  async prefetch(weights: PretrainedWeights): Promise<void> {
-    this.#weights = weights;
+  async prefetch(): Promise<void> {
     const { config } = this.#context;
     if (config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced && !onlyEvaluates(config))
       await this.digests();
@@ -238,7 +226,7 @@ export async function readInitialWeights(
   return logMatch(context, match);
 }
 
-function earlierModelRequest(context: Pick<Context, 'config' | 'environment'>): EarlierModelRequest {
+export function earlierModelRequest(context: Pick<Context, 'config' | 'environment'>): EarlierModelRequest {
   const { config } = context;
   return { directory: checkpointDirectory(context), job: config.job, exportsModel: !onlyEvaluates(config) };
 }

@@ -41,7 +41,7 @@ export interface ShardGroup extends ShardWriters {
 
 export type PieceExchange = Pick<ShardGroup, 'allGather' | 'receivers' | 'peers' | 'targets'>;
 
-interface Attempt {
+interface ShardOptions {
   group: Group;
   retained: Retained;
   sharding: ShardingKind;
@@ -52,7 +52,7 @@ interface Attempt {
   probed: Promise<Probed> | undefined;
 }
 
-interface Probed {
+export interface Probed {
   directory: string;
   remoteRanks: number[];
 }
@@ -64,21 +64,21 @@ interface Probed {
  */
 export async function openShardGroup(
   context: Context,
-  attempt: Attempt,
+  options: ShardOptions,
   buffer: TrainingState,
   open: DisposableStack,
 ): Promise<ShardGroup> {
   return {
     rank: context.config.rank,
-    ...(await exchangePieces(context, attempt, buffer, open)),
-    ...(await openFiles(context, attempt, buffer, open)),
+    ...(await exchangePieces(context, options, buffer, open)),
+    ...(await openFiles(context, options, buffer, open)),
   };
 }
 
 /** Finds out where the other ranks accept pieces, and places and forwards theirs. They send none before a barrier. */
 export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
-  { group, retained }: Pick<Attempt, 'group' | 'retained'>,
+  { group, retained }: Pick<ShardOptions, 'group' | 'retained'>,
   buffer: StateLayout<HostTensor>,
   open: DisposableStack,
 ): Promise<PieceExchange> {
@@ -104,7 +104,7 @@ export async function exchangePieces(
 /** Ranks that do not see the storage of rank 0 go through it, which is too slow for a model that needs `Full`. */
 async function openFiles(
   context: Context,
-  { group, retained, reading, onFailure, probed, sharding }: Attempt,
+  { group, retained, reading, onFailure, probed, sharding }: ShardOptions,
   layout: StateLayout,
   open: DisposableStack,
 ): Promise<Pick<ShardGroup, 'directory' | 'files' | 'isRemote'>> {

@@ -31,6 +31,7 @@ import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
+import type { Rank0Questions } from '../../io/hub/rank0.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
 import type { StepTotals } from '../../membership/generated/control.ts';
@@ -43,7 +44,6 @@ import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
-import { folderDescriber } from '../state/initial-weights.ts';
 import { gracePeriodMs, jobStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
@@ -254,7 +254,7 @@ export class Telemetry {
   }
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
-  started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}): void {
+  started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}, rank0?: Rank0Questions): void {
     const { outcome, history, initialWeights, resumedFrom, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
@@ -286,10 +286,10 @@ export class Telemetry {
     this.#compilation.trainingStarted();
     if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
     this.#board = this.#openBoard(step);
-    if (built.hasCallbacks) this.#callbacks = this.#openCallbacks();
+    if (built.hasCallbacks) this.#callbacks = this.#openCallbacks(rank0);
   }
 
-  #openCallbacks(): CallbackRunner {
+  #openCallbacks(rank0: Rank0Questions | undefined): CallbackRunner {
     const { config, log } = this.#context;
     const { program, seed, parameters } = config.training;
     const { name, namespace, uid } = config.job;
@@ -299,8 +299,7 @@ export class Telemetry {
       log.warn(message);
       this.recordWarning({ reason: 'CallbackFailed', message });
     };
-    const answers = { describeFolder: folderDescriber(this.#context) };
-    return new CallbackRunner({ program, directory, seed, context }, onProblem, answers);
+    return new CallbackRunner({ program, directory, seed, context }, onProblem, rank0);
   }
 
   #openBoard(step: number): TensorBoardRun {

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { FirstFailure } from './work.ts';
+import { FirstFailure } from './attempt.ts';
 
 describe('FirstFailure', () => {
   it('rejects pending waits and sets its flag synchronously, so that nothing is saved afterwards', async () => {
