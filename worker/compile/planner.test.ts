@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import { openEngine } from '../engine/open.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import type { Tensor } from '../engine/tf.ts';
 import { fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
@@ -143,6 +144,26 @@ describe('Planner', function () {
     const planned = await plan({ batchSize: 4096, sharding: 'None', onlyEvaluates: true }, target, validated);
     assert.deepEqual([planned.plan.steady.events, planned.plan.peak.bytes], [[], planned.plan.baseBytes]);
     assert.deepEqual(planned.notes, [`${planned.validation!.evaluation.graph.nodes.length} computations`]);
+  });
+
+  it('traces no backward pass for such a job, so its model needs no gradient', async () => {
+    const model: TrainingProgram['model'] = (tf) => {
+      class Lookup extends tf.layers.Layer {
+        static className = 'Lookup';
+        override call(x: Tensor | Tensor[]) {
+          return tf.cast(tf.oneHot(tf.argMax([x].flat()[0]!, -1), units), 'float32');
+        }
+      }
+      const dense = tf.layers.dense({ inputShape: [units], units });
+      return tf.sequential({ layers: [dense, tf.layers.dropout({ rate: 0.5 }), new Lookup({})] });
+    };
+    const evaluated = { ...program, model, validation: { data: () => [] } };
+    await assert.rejects(plan({}, gpu, evaluated), { code: 'noGradient' });
+    const eager = targetOf(await openEngine('wasm'));
+    for (const [target, sharding] of [[eager, 'None'], [gpu, 'None'], [gpu, 'Full']] as const) {
+      const { captured, validation } = await plan({ onlyEvaluates: true, sharding }, target, evaluated);
+      assert.deepEqual([captured.randomInputs, validation!.evaluation.graph.outputs.length], [[], 1]);
+    }
   });
 
   it('validates in micro-batches', async () => {

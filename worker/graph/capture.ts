@@ -15,7 +15,7 @@ import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
 import { fuse } from './fuse.ts';
 import { attentionKernel, unfusedAttentionNotes } from './gradients/attention.ts';
-import { differentiate, type TapeNode } from './gradients/differentiate.ts';
+import { differentiate, type TapeNode, zeroGradients } from './gradients/differentiate.ts';
 import { einsum } from './gradients/einsum.ts';
 import { useGeluGradient } from './gradients/gelu.ts';
 import { indexing } from './gradients/indexing.ts';
@@ -70,7 +70,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
 }
 
 async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
-  const { batchSize, paddingSamples = 0 } = request;
+  const { batchSize, paddingSamples = 0, onlyEvaluates = false } = request;
   const traced = await capture(request, (session) => {
     const { recording, model, backend } = session;
     recording.keepsStacks = keepsStacks;
@@ -78,7 +78,7 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     const padding = paddingSamples > 0 ? new Padding(recording, batchSize, paddingSamples) : undefined;
     const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
-      const { predictions, masks, objective, routings } = predict(session, request, feeds, true);
+      const { predictions, masks, objective, routings } = predict(session, request, feeds, !onlyEvaluates);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
       const terms = [
@@ -95,6 +95,7 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     const sources = trainable.map(({ value }) => value);
     // A custom gradient may use ops that not every engine has a kernel for.
     const gradients = backend.record(recording, () => {
+      if (onlyEvaluates) return zeroGradients(recording, sources);
       using _kernels = decompose({ ...ops3d, ...indexing });
       return differentiate(recording, run.tape, loss, sources);
     });

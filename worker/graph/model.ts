@@ -28,6 +28,8 @@ export interface CaptureRequest<P> {
   example?: Example | undefined;
   /** Records attention layers as Attention and AttentionGrad kernels, which only the XLA engine has. */
   fusedAttention?: boolean;
+  /** The job has `steps: 0`. Its step only lays out the weights, so it is inference, with gradients of zero. */
+  onlyEvaluates?: boolean;
   /** Defaults to `sampled`. */
   largeWeights?: LargeWeights;
 }

@@ -29,7 +29,11 @@ import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerErr
  * @returns undefined on completion, or the termination after a graceful stop
  * @throws WorkerError with the root cause of any failure
  */
-export async function work(context: Context, resources: Resources, build: EarlyBuild): Promise<Termination | undefined> {
+export async function work(
+  context: Context,
+  resources: Resources,
+  build: EarlyBuild,
+): Promise<Termination | undefined> {
   const attempt = beginAttempt(context, resources, build.compute);
   const { config, log, telemetry, retained, failure, startupPlan, open, unwind } = attempt;
   let group: Group | undefined;
@@ -137,7 +141,12 @@ interface TrainResult {
 }
 
 /** Trains to completion or to the agreed stop step. Does nothing if an earlier attempt has finished. */
-async function train(attempt: Attempt, group: Group, agreed: RendezvousResult, rank0: Rank0Questions): Promise<TrainResult> {
+async function train(
+  attempt: Attempt,
+  group: Group,
+  agreed: RendezvousResult,
+  rank0: Rank0Questions,
+): Promise<TrainResult> {
   const { log, telemetry, compute, retained, failure } = attempt;
   const { built, plan, constants, state, outcome, isFinished, saver, shards } = agreed;
   for (const choice of built.choices) log.info(choice);
@@ -186,7 +195,11 @@ function stepEventHandler(
         return member.reportValidation(event.measured);
       case 'memorySnapshot':
         telemetry.memorySnapshotTaken(event.position.step, event.pauseSeconds);
-        return retained.snapshots?.commit({ ...validations.attachTo(event.position), history: telemetry.history, identity });
+        return retained.snapshots?.commit({
+          ...validations.attachTo(event.position),
+          history: telemetry.history,
+          identity,
+        });
       case 'checkpointProposal':
         return void failure.race(shards!.allGather('checkpoint', String(event.isReady))).then(
           (answers) => compute.answerProposal(!answers.includes('false')),

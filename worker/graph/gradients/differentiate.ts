@@ -79,6 +79,18 @@ export function differentiate(
   return gradients;
 }
 
+/** Like {@link differentiate}, for a step that never runs. */
+export function zeroGradients(recording: Recording, sources: readonly ValueId[]): Map<ValueId, ValueId> {
+  recording.isLoss = false;
+  recording.role = 'weightGradient';
+  return new Map(
+    sources.map((id) => {
+      recording.backwardLayer = recording.layerOf(id);
+      return [id, recording.valueOf(tf.zerosLike(recording.tensorOf(id)))];
+    }),
+  );
+}
+
 /**
  * Pairs an op with its differentiable inputs. Non-trainable variables such as moving averages are excluded even if the
  * program has just assigned them, because gradients do not flow through assignments.

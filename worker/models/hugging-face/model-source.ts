@@ -68,4 +68,3 @@ export async function identifySource({ name, commit }: PretrainedSource): Promis
     return '';
   }
 }
-

@@ -22,7 +22,11 @@ export interface PreparedWeights {
 }
 
 /** Starts to download and load the model's pretrained weights. Resolves once it is known whether it has any. */
-export async function prepareWeights(attempt: Attempt, group: Group, building: Promise<BuildSummary>): Promise<PreparedWeights> {
+export async function prepareWeights(
+  attempt: Attempt,
+  group: Group,
+  building: Promise<BuildSummary>,
+): Promise<PreparedWeights> {
   const { compute, failure } = attempt;
   const weights = await failure.race(Promise.race([compute.pretrained, building.then(() => undefined)]));
   const pretrained = new PretrainedFiles(attempt, weights, (download) => {
@@ -73,7 +77,12 @@ async function agreeOnLayout(
   );
 }
 
-async function load(attempt: Attempt, group: Group, files: PretrainedFiles, layout: StateLayout): Promise<LoadedState | undefined> {
+async function load(
+  attempt: Attempt,
+  group: Group,
+  files: PretrainedFiles,
+  layout: StateLayout,
+): Promise<LoadedState | undefined> {
   const { config, settings, compute, retained } = attempt;
   const source = files.source!.name;
   if (hasShardedWeights(layout)) {

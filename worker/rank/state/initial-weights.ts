@@ -50,7 +50,11 @@ export class PretrainedFiles {
   #digests: Promise<BaseFile[]> | undefined;
 
   /** @param onProgress may throw to cancel the download */
-  constructor(context: Context, weights: PretrainedWeights | undefined, onProgress: (progress: DownloadProgress) => void) {
+  constructor(
+    context: Context,
+    weights: PretrainedWeights | undefined,
+    onProgress: (progress: DownloadProgress) => void,
+  ) {
     this.#context = context;
     this.#weights = weights;
     this.#onProgress = onProgress;

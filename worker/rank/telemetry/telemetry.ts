@@ -254,7 +254,13 @@ export class Telemetry {
   }
 
   /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
-  started(built: BuildSummary, agreed: NonNullable<Run['agreed']>, step: number, earlier: RestoredRun = {}, rank0?: Rank0Questions): void {
+  started(
+    built: BuildSummary,
+    agreed: NonNullable<Run['agreed']>,
+    step: number,
+    earlier: RestoredRun = {},
+    rank0?: Rank0Questions,
+  ): void {
     const { outcome, history, initialWeights, resumedFrom, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
