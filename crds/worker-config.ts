@@ -319,16 +319,14 @@ export function describeTransfer({ kind, isVerifying }: Transfer): string {
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }
 
-/** Returns a function that adds the time left to the reports of transfers, from the mean rate of the current one. */
-export function transferTimer(nowMs: () => number): (transfer: Transfer) => Transfer {
-  let start: { activity: string; bytes: number; ms: number } | undefined;
-  return (transfer) => {
-    const { bytes, totalBytes } = transfer;
-    const activity = describeTransfer(transfer);
-    if (start?.activity !== activity || bytes < start.bytes) start = { activity, bytes, ms: nowMs() };
+/** Returns a function that estimates the time left of an activity, from its mean rate since its first report. */
+export function timeLeftEstimator(nowMs: () => number) {
+  let start: { activity: string; done: number; ms: number } | undefined;
+  return (activity: string, done: number, total: number): { remainingSeconds?: number } => {
+    if (start?.activity !== activity || done < start.done) start = { activity, done, ms: nowMs() };
     const seconds = (nowMs() - start.ms) / 1000;
-    if (seconds < 1 || bytes === start.bytes) return transfer;
-    return { ...transfer, remainingSeconds: Math.ceil(((totalBytes - bytes) * seconds) / (bytes - start.bytes)) };
+    if (seconds < 1 || done === start.done) return {};
+    return { remainingSeconds: Math.ceil(((total - done) * seconds) / (done - start.done)) };
   };
 }
 

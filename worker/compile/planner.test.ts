@@ -160,7 +160,11 @@ describe('Planner', function () {
     const evaluated = { ...program, model, validation: { data: () => [] } };
     await assert.rejects(plan({}, gpu, evaluated), { code: 'noGradient' });
     const eager = targetOf(await openEngine('wasm'));
-    for (const [target, sharding] of [[eager, 'None'], [gpu, 'None'], [gpu, 'Full']] as const) {
+    for (const [target, sharding] of [
+      [eager, 'None'],
+      [gpu, 'None'],
+      [gpu, 'Full'],
+    ] as const) {
       const { captured, validation } = await plan({ onlyEvaluates: true, sharding }, target, evaluated);
       assert.deepEqual([captured.randomInputs, validation!.evaluation.graph.outputs.length], [[], 1]);
     }

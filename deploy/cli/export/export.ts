@@ -2,7 +2,7 @@ import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { type Transfer, transferTimer } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
@@ -71,10 +71,10 @@ const progressEveryMs = 5000;
 
 /** Prints the progress of a transfer that takes long. */
 function progressLines(job: string, terminal: Terminal): (transfer: Transfer) => void {
-  const withTimeLeft = transferTimer(() => terminal.now());
+  const timeLeft = timeLeftEstimator(() => terminal.now());
   let shownMs = terminal.now();
   return (transfer) => {
-    const timed = withTimeLeft(transfer);
+    const timed = { ...transfer, ...timeLeft(describeTransfer(transfer), transfer.bytes, transfer.totalBytes) };
     if (terminal.now() - shownMs < progressEveryMs) return;
     shownMs = terminal.now();
     terminal.write(`${job}: ${transferText(timed)}\n`);

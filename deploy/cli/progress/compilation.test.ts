@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import { transferTimer } from '@hayate/crds/worker-config.ts';
+import { describeTransfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
 import { type JobState, observeJob, observeReport } from './job-state.ts';
 import { eventLines, plainProgress, progressLine } from './view.ts';
 
@@ -45,10 +45,11 @@ describe('the progress of a job that compiles', () => {
 
   it('shows the time left of each transfer, from its own rate', () => {
     let nowMs = 0;
-    const withTimeLeft = transferTimer(() => nowMs);
+    const timeLeft = timeLeftEstimator(() => nowMs);
     const textAt = (seconds: number, mib: number, isVerifying: boolean) => {
       nowMs = 1000 * seconds;
-      const download = withTimeLeft({ bytes: mib << 20, totalBytes: 100 << 20, isVerifying });
+      const transfer = { bytes: mib << 20, totalBytes: 100 << 20, isVerifying };
+      const download = { ...transfer, ...timeLeft(describeTransfer(transfer), mib, 100) };
       return plainProgress({ ...starting, report: { ...report, download } });
     };
     assert.match(textAt(5, 20, false)!, /of 100 MiB$/);

@@ -1,5 +1,5 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
-import { type WorkerReport, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
+import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import { callProgram, ProgramError } from '../../errors/program-error.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
@@ -111,12 +111,6 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
       ? []
       : ['to load a layer from the file, give it the name that the file uses']),
   ];
-}
-
-/** @param fraction of the bytes of `total` tensors, which has taken `elapsedMs` */
-export function loadingProgress(fraction: number, total: number, elapsedMs: number): WorkerReport['loading'] {
-  const remainingSeconds = Math.ceil(((1 / fraction - 1) * elapsedMs) / 1000);
-  return { tensors: Math.round(fraction * total), total, remainingSeconds };
 }
 
 const shownNames = 6;

@@ -1,4 +1,4 @@
-import type { Transfer, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import type { Transfer, WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
@@ -74,7 +74,8 @@ export interface StartupProgress {
   tokenizedRows?: number;
   estimatedPlans?: number;
   download?: Transfer;
-  loading?: WorkerReport['loading'];
+  /** The part of the initial weights that has been read, and their number. */
+  loading?: { fraction: number; total: number };
 }
 
 /** Sent before planning, if the model starts from the weights of a Hugging Face model. */

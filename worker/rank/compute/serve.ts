@@ -37,7 +37,7 @@ import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
-import { initialWeightsSource, loadingProgress } from '../../models/files/initial-weights.ts';
+import { initialWeightsSource } from '../../models/files/initial-weights.ts';
 import { isWorthReferring } from '../../models/hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../models/hugging-face/load-weights.ts';
 import { failureOf, withDoctorHint } from '../../program/classify.ts';
@@ -249,9 +249,7 @@ class Compute {
 
   async #initialize(request: InitializeRequest): Promise<void> {
     const report = this.#throttledProgress();
-    const startedMs = performance.now();
-    const onRead = (fraction: number, tensors: number) =>
-      report({ loading: loadingProgress(fraction, tensors, performance.now() - startedMs) });
+    const onRead = (fraction: number, total: number) => report({ loading: { fraction, total } });
     const onDownload = (download: Transfer) => report({ download });
     this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead, onDownload));
   }

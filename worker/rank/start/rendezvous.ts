@@ -147,7 +147,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
       retained,
       shards,
       broadcast: backend.broadcast,
-      onProgress: (loading) => reportProgress(attempt, group, { loading }),
+      onProgress: (progress) => reportProgress(attempt, group, progress),
     },
     restored,
     initialWeights,

@@ -1,4 +1,3 @@
-import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
 import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
@@ -10,8 +9,9 @@ import type { BuildSummary } from '../../compile/summary.ts';
 import type { Termination } from '../../errors/termination.ts';
 import type { HostTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { isS3 } from '../../io/storage/location.ts';
-import { loadingProgress, type MatchSummary } from '../../models/files/initial-weights.ts';
+import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
+import type { StartupProgress } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';
 import type { Retained } from '../group/retained.ts';
@@ -34,7 +34,7 @@ interface Parts {
   shards: PieceExchange | undefined;
   /** That of NCCL. */
   broadcast: ComputeLink['broadcast'] | undefined;
-  onProgress: (loading: WorkerReport['loading']) => void;
+  onProgress: (progress: StartupProgress) => void;
 }
 
 const undo = 'a model that has the former files, in any place';
@@ -108,8 +108,7 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
   const rounds = planRounds(weights);
   const staging = new SharedArrayBuffer(stagingBytes(rounds));
   const bytesOf = (some: readonly BaseWeight[]) => some.reduce((sum, weight) => sum + stagedBytes(weight), 0);
-  const startedMs = performance.now();
-  let reportedMs = startedMs;
+  let reportedMs = performance.now();
   let doneBytes = 0;
   for (const round of rounds) {
     const tensors = stagedIn(staging, round);
@@ -118,7 +117,7 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
     doneBytes += bytesOf(round);
     if (performance.now() - reportedMs < progressIntervalMs) continue;
     reportedMs = performance.now();
-    onProgress(loadingProgress(doneBytes / bytesOf(weights), weights.length, reportedMs - startedMs));
+    onProgress({ loading: { fraction: doneBytes / bytesOf(weights), total: weights.length } });
   }
   for (const name of names) shards?.targets.delete(name);
 }

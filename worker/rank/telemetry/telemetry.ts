@@ -13,7 +13,7 @@ import {
   type StartupPhase,
   type Straggler,
   type Transfer,
-  transferTimer,
+  timeLeftEstimator,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
 import {
@@ -88,7 +88,8 @@ export class Telemetry {
   readonly #compilation: CompilationTracker;
   readonly #phases: PhaseTracker;
   #download: Transfer | undefined;
-  readonly #withTimeLeft = transferTimer(() => this.#context.clock());
+  readonly #transferTimeLeft = timeLeftEstimator(() => this.#context.clock());
+  readonly #loadingTimeLeft = timeLeftEstimator(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
   #saving: WorkerReport['saving'];
   #firstStep = 0;
@@ -197,17 +198,22 @@ export class Telemetry {
     this.#phases.enter(phase);
   }
 
-  progressed({ compilation, download, ...preparation }: StartupProgress): void {
+  progressed({ compilation, download, loading: read, ...preparation }: StartupProgress): void {
     const { log } = this.#context;
-    const { tokenizedRows, estimatedPlans, loading } = preparation;
+    const { tokenizedRows, estimatedPlans } = preparation;
     if (download) return this.downloading(download);
     if (compilation) this.#compilation.update(compilation);
     if (compilation) this.#phases.compilationStarted();
     if (tokenizedRows !== undefined) log.info(`tokenizing the data: ${tokenizedRows} rows`);
     if (estimatedPlans !== undefined) log.info(`planning the step: ${estimatedPlans} plans estimated`);
-    if (loading)
-      log.info(`read ${loading.tensors} of ${loading.total} initial weights; ${loading.remainingSeconds} s left`);
-    if (!this.#ready) this.#preparation = preparation;
+    const loading = read && {
+      tensors: Math.round(read.fraction * read.total),
+      total: read.total,
+      ...this.#loadingTimeLeft('loading', read.fraction, 1),
+    };
+    const timeLeft = loading?.remainingSeconds === undefined ? '' : `; ${loading.remainingSeconds} s left`;
+    if (loading) log.info(`read ${loading.tensors} of ${loading.total} initial weights${timeLeft}`);
+    if (!this.#ready) this.#preparation = { ...preparation, ...(loading && { loading }) };
   }
 
   /** Undefined once the checkpoint has been written. */
@@ -222,7 +228,7 @@ export class Telemetry {
       of && describeTransfer(of) === describeTransfer(progress) ? Math.floor((10 * of.bytes) / of.totalBytes) : -1;
     if (tenths(progress) > tenths(this.#download))
       this.#context.log.info(`${describeTransfer(progress)}: ${formatBytes(bytes)} of ${formatBytes(totalBytes)}`);
-    this.#download = this.#withTimeLeft(progress);
+    this.#download = { ...progress, ...this.#transferTimeLeft(describeTransfer(progress), bytes, totalBytes) };
   }
 
   #bytesByCollective(): SentBytes {
