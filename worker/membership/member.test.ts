@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { credentials } from '../../test/security/credentials.ts';
 import type { MemberMessage } from './channel.ts';
 import { grpcLink, type OpenLink } from './dial.ts';
@@ -22,6 +23,22 @@ const options = {
   onValidationDecision: () => {},
   onEnd: () => {},
 };
+
+function withFakeRank0() {
+  const sent: MemberMessage[] = [];
+  const open: OpenLink = (owner) => ({
+    send: (message) => {
+      sent.push(message);
+      if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
+    },
+    fetchState: () => assert.fail('unexpected fetchState'),
+    describeFolder: () => assert.fail(),
+    pinRevision: () => assert.fail(),
+    fetchExecutable: async () => Uint8Array.of(1),
+    close: () => {},
+  });
+  return { sent, member: new Member({ ...options, reach: () => Promise.resolve(open) }) };
+}
 
 describe('Member', () => {
   it('backs off while dialing rank 0, and warns once before timing out', async () => {
@@ -49,20 +66,23 @@ describe('Member', () => {
     assert.ok(tries < 20, `${tries} tries`);
   });
 
+  it('holds questions and warnings until it has joined, and forever if it never does', async () => {
+    const { member, sent } = withFakeRank0();
+    const fetching = member.fetchExecutable('key');
+    member.warn({ reason: 'Early', message: '' });
+    await member.join();
+    assert.deepEqual([await fetching, sent.map(({ $case }) => $case)], [Uint8Array.of(1), ['hello', 'warning']]);
+    const cause = { class: 'program', blamedRank: 1, message: '' };
+    await member.abort(cause, 0);
+
+    const late = withFakeRank0().member;
+    const unanswered = late.fetchExecutable('key');
+    await late.abort(cause, 0);
+    assert.equal(await Promise.race([unanswered, sleep(0, 'pending')]), 'pending');
+  });
+
   it('truncates a huge failure message to fit the connection', async () => {
-    const sent: MemberMessage[] = [];
-    const open: OpenLink = (owner) => ({
-      send: (message) => {
-        sent.push(message);
-        if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
-      },
-      fetchState: () => assert.fail('unexpected fetchState'),
-      describeFolder: () => assert.fail(),
-      pinRevision: () => assert.fail(),
-      fetchExecutable: () => assert.fail('unexpected fetchExecutable'),
-      close: () => {},
-    });
-    const member = new Member({ ...options, reach: () => Promise.resolve(open) });
+    const { member, sent } = withFakeRank0();
     await member.join();
     await member.abort({ class: 'program', blamedRank: 1, message: 'boom'.repeat(1e6) }, 0);
     const body = sent.at(-1);
