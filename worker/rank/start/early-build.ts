@@ -22,8 +22,8 @@ export class EarlyBuild {
       executables: withMemoryCache(executables, store),
       pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
       describeFolder: async (name) => await (await attached).describeFolder(name),
-      onNotice: async (notice) => (await attached).onNotice(notice),
-      onFailure: async (error) => (await attached).onFailure(error),
+      onNotice: (notice) => void attached.then(({ onNotice }) => onNotice(notice)),
+      onFailure: (error) => void attached.then(({ onFailure }) => onFailure(error)),
     });
     this.building = this.compute.build(config, engine, settings);
   }

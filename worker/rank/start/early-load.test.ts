@@ -66,7 +66,7 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
     // A rank awaits its build only after it has loaded.
     const loaded = Promise.withResolvers<void>();
     const building = {
-      // biome-ignore lint/suspicious/noThenProperty: it observes when it is awaited
+      // oxlint-disable-next-line unicorn/no-thenable -- it observes when it is awaited
       then: (resolve: (summary: object) => void) => {
         loaded.resolve();
         void built.promise.then((count) => resolve({ layout: layoutOf(rank, count) }));
