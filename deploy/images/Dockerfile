@@ -40,7 +40,7 @@ FROM ${NODE_IMAGE} AS installer
 RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
 WORKDIR /app
 COPY package.json ./
-COPY worker/engine/engine.ts worker/engine/
+COPY worker/errors/engine-error.ts worker/errors/
 COPY worker/engine/install worker/engine/install
 COPY worker/engine/xla/addon worker/engine/xla/addon
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
