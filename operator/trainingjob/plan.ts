@@ -43,7 +43,7 @@ interface Stage {
   amend: (plan: Plan, planning: Planning) => Plan;
 }
 
-/** The first plan assumes a job of a fixed size that has the cluster to itself. A later stage overrules an earlier. */
+/** {@link firstPlan} assumes a job of a fixed size that has the cluster to itself. These stages amend it in order. */
 const stages: Readonly<Record<string, Stage>> = {
   standbyPods: {
     states: ['InAttempt'],
@@ -73,7 +73,7 @@ const stages: Readonly<Record<string, Stage>> = {
   image: { amend: recordImage },
 };
 
-/** These stages follow, and also apply to a job that the operator otherwise leaves alone. */
+/** These run after {@link stages}, and also for a job that cannot run. */
 const cleanupStages = [keepOutcome, deleteStaleStandbyPods];
 
 /** These stages follow the plan's actions, and change only the status and the events. */
@@ -86,7 +86,7 @@ const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnin
  */
 export function planJob(given: Observed, settings: PlanSettings): Plan {
   const observed = { ...given, job: given.job && { ...given.job, hasSharedVolume: settings.hasSharedVolume } };
-  const plan = planIgnoredJob(observed, settings) ?? planValidJob(observed, observed.job!, settings);
+  const plan = planUnrunnableJob(observed, settings) ?? planValidJob(observed, observed.job!, settings);
   return cleanupStages.reduce((amended, stage) => stage(observed, amended), plan);
 }
 
@@ -97,7 +97,7 @@ export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError
 }
 
 /** The plan for a job that is being deleted, is invalid, or still needs its defaults. Undefined for any other. */
-function planIgnoredJob(observed: Observed, settings: PlanSettings): Plan | undefined {
+function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | undefined {
   const { job, status } = observed;
   const ignoring = (plan: Plan, cause: string) =>
     settings.kueue ? obeyKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
@@ -116,6 +116,7 @@ function planIgnoredJob(observed: Observed, settings: PlanSettings): Plan | unde
 
 function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan {
   const isStopped = isFinished(stored.status) || job.spec.suspend;
+  // A failure stops counting towards maxRestarts once its node turns out to be lost.
   const observed = isStopped ? stored : { ...stored, status: withLostNodesExcused(stored, job) };
   const planning = { observed, job, settings };
   const state = stateOf(planning);

@@ -43,17 +43,18 @@ export async function work(
     const saver = config.rank === 0 && !onlyEvaluates(config) ? openSaver(attempt) : undefined;
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
 
-    const answers = config.rank === 0 ? localRank0(attempt) : undefined;
-    group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...answers });
+    const ownAnswers = config.rank === 0 ? localRank0(attempt) : undefined;
+    group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers });
     open.defer(group.close);
-    const rank0 = answers ?? remoteRank0(attempt, group.member);
+    const rank0 = ownAnswers ?? remoteRank0(attempt, group.member);
     build.attach({ ...rank0, onNotice: noticeHandler(attempt, group), onFailure: failure.fail });
     const gracePeriodEnd = stopOnSigterm(attempt, group);
     await failure.race(group.member.join());
 
-    // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. Auto must compile first.
-    const isFull = config.memory.sharding === 'Full';
-    const probed = isFull ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
+    // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`, the
+    // probe waits for the compiled plan.
+    const isFullySharded = config.memory.sharding === 'Full';
+    const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const weights = await prepareWeights(attempt, group, build.building);
     const built = await failure.race(build.building);
     startupPlan.built(built);
@@ -68,7 +69,7 @@ export async function work(
     const trained = await train(attempt, group, agreed, rank0);
     return await finish(attempt, group, agreed, trained, gracePeriodEnd);
   } catch (error) {
-    const cause = await firstCause(attempt, group, error);
+    const cause = await abortGroup(attempt, group, error);
     unwind.defer(() => backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
     throw new WorkerError(startupPlan.attachTo(withBaseModelAdvice(cause, attempt)), { cause: error });
   }
@@ -281,7 +282,7 @@ function stopTermination({ stopping, config }: Context, stop: Stop, step: number
 }
 
 /** Reports this rank's failure to the group. Returns the group's root cause if the failure originated on a peer. */
-async function firstCause(
+async function abortGroup(
   { config: { rank }, stopping, fabric, telemetry }: Attempt,
   group: Group | undefined,
   error: unknown,

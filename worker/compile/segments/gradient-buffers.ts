@@ -112,6 +112,7 @@ export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'bucket
   ];
 }
 
+/** Writes the gradients to their buffer, which rounds them if its type is bfloat16. */
 export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
   const buffer = segment.typeOf(segment.use(value));
   const tensors = members.map(({ variable }) => {
