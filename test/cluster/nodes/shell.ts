@@ -8,7 +8,9 @@ import { openSite } from './site.ts';
 console.log('installing Hayate, and booting four nodes');
 const pool = new Pool('spot');
 await Promise.all([install('--create-namespace'), pool.add(4)]);
-await using site = await openSite('s3');
+await using stack = new AsyncDisposableStack();
+stack.defer(() => client.close());
+const site = stack.use(await openSite('s3'));
 console.log(`
 The nodes ${pool.nodes.join(', ')} are ready. They end with this shell. For example:
 
@@ -21,4 +23,3 @@ The nodes ${pool.nodes.join(', ')} are ready. They end with this shell. For exam
 // Ctrl-C is meant for the commands in the shell.
 process.on('SIGINT', () => {});
 await once(spawn(process.env['SHELL'] ?? 'bash', { stdio: 'inherit' }), 'exit');
-await client.close();
