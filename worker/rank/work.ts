@@ -51,8 +51,8 @@ export async function work(
     const gracePeriodEnd = stopOnSigterm(attempt, group);
     await failure.race(group.member.join());
 
-    // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`, the
-    // probe waits for the compiled plan.
+    // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`,
+    // the probe waits for the compiled plan.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const weights = await prepareWeights(attempt, group, build.building);
