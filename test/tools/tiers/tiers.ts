@@ -52,7 +52,7 @@ const parts = {
     'test/e2e/chat/templates.test.ts',
     'test/gpu/{cudnn-refusal,deviceless}.test.ts',
     'test/security/fuzz/**',
-    'worker/{builtin,compile,graph,hugging-face,program}/**',
+    'worker/{builtin,compile,graph,models/hugging-face,program}/**',
     'worker/engine/xla/{engine.test.ts,lowering/**}',
     'worker/step/{completions,embedding-indices,image-input,large-matmuls,train-step}.test.ts',
   ],
