@@ -58,7 +58,6 @@ function protocols(): (readonly [string, string])[] {
 /** Embeds a kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
 async function kernel(file: string, variable: string, flags: string): Promise<readonly [string, string]> {
   const { dir, name, base } = path.parse(file);
-
   let binary: Uint8Array | undefined;
   const { error } = await compile(
     `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' '),

@@ -65,7 +65,6 @@ function apiSections(file: string): string[] {
     'The exports of the `hayate` package. [Training programs](../guides/programs.md) shows how they fit together. ' +
       'Subsections describe other types, which are not exported. `Tf` and `DataTf` are the TensorFlow.js ' +
       'module, and `LayersModel` is its model class.',
-
     exported.map(link).join(', '),
     ...exported.flatMap((each) => sections(each, '##')),
   ];
