@@ -12,7 +12,7 @@ import { isInstalled } from './engine/install/xla/paths.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
 import { sourceFiles } from './program/program-files.ts';
-import { Attempts } from './rank/attempts.ts';
+import { AttemptRunner } from './rank/attempt-runner.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
@@ -32,7 +32,7 @@ const choice = chooseEngine(environment, { device, ...training, ...communication
   isInstalled(process.env, on),
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
-let attempts: Attempts | undefined;
+let attempts: AttemptRunner | undefined;
 const log = pino(
   {
     base: parsed.ok ? { rank } : {},
@@ -105,7 +105,7 @@ if (process.env[standbyVariable] !== undefined) {
     stopping: stopping.signal,
     ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.ncclIp) }),
   };
-  attempts = new Attempts(context);
+  attempts = new AttemptRunner(context);
   const termination = await attempts.run(open).catch(terminationOf);
   await Promise.race([open.disposeAsync().catch(() => {}), sleep(shutdownTimeoutMs)]);
   terminate(termination);

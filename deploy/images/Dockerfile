@@ -63,7 +63,7 @@ COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 USER 1000:1000
 # Fills Node's compile cache for this user. Otherwise every thread of every rank would strip the types again.
-RUN node --import ./worker/rank/attempts.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
+RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]
 
 # XLA's CUDA plugin and the CUDA libraries (a 1.3 GB download).
@@ -88,5 +88,5 @@ COPY worker worker
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
 USER 1000:1000
-RUN node --import ./worker/rank/attempts.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
+RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]

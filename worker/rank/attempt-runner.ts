@@ -12,7 +12,7 @@ import { afterGroupFailure, terminationOf } from './termination.ts';
 import { work } from './work.ts';
 
 /** Runs a rank's attempts: the one that created its pod, and each later one that replaces other pods. */
-export class Attempts {
+export class AttemptRunner {
   readonly #executables = new Map<string, Uint8Array>();
   #context: Context;
   #telemetry: Telemetry;
