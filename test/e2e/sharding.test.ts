@@ -15,7 +15,7 @@ describe('sharded workers @native', function () {
 
   function newRig(): WorkerRig {
     rigs.push(new WorkerRig());
-    return rigs.at(-1);
+    return rigs.at(-1)!;
   }
 
   async function weightsIn({ directory }: WorkerRig): Promise<Float32Array> {

@@ -116,14 +116,14 @@ describe('fine-tuning methods', function () {
         const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
         const { losses } = await (await open('dpo', model, pairs, qlora)).train('xla', { precision: 'bfloat16' });
         assertClose(losses, [Math.LN2]);
-        assert.ok(losses.at(-1) < Math.LN2, losses.join());
+        assert.ok(losses.at(-1)! < Math.LN2, losses.join());
       });
 
     it('trains the text model of Qwen3.5 with QLoRA in bfloat16 @long', async () => {
       const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
       const { losses } = await (await open('dpo', 'qwen3_5', pairs, qlora)).train('xla', { precision: 'bfloat16' });
       assertClose(losses, [Math.LN2]);
-      assert.ok(losses.at(-1) < Math.LN2, losses.join());
+      assert.ok(losses.at(-1)! < Math.LN2, losses.join());
     });
 
     for (const lora of [undefined, { targetModules: 'all-linear' }])

@@ -152,9 +152,9 @@ describe('the sources of a built-in program', function () {
   it('count the validation rows that are also trained', async () => {
     const data = [write('a.jsonl', texts('abc')), write('b.jsonl', texts('d'))];
     const { lines } = await open({ data, validationData: write('c.jsonl', texts('ddeeb')) });
-    assert.match(lines.at(-1), /^validation data: 5 rows.*; 3 rows also in the training data$/);
+    assert.match(lines.at(-1)!, /^validation data: 5 rows.*; 3 rows also in the training data$/);
     const copies = await open({ data: write('a.jsonl', texts('aaa')) });
-    assert.match(copies.lines.at(-1), /^validation data: 1 row.*; 1 row also in the training data$/);
+    assert.match(copies.lines.at(-1)!, /^validation data: 1 row.*; 1 row also in the training data$/);
   });
 
   it('have a digest for each split, which does not depend on the other', async () => {

@@ -48,7 +48,7 @@ for (const { name, count, sizes } of [
         const training = await buildTraining({ program, parameters, engine, batchSize: 16, seed: 1, recycling: true });
         const losses = postedOf(await trainSingleRank(training, { steps: 50 }), 'step').map(({ loss }) => loss!);
         engine.dispose();
-        assert.ok(losses.at(-1) < 0.7 * losses[0]!, losses.join());
+        assert.ok(losses.at(-1)! < 0.7 * losses[0]!, losses.join());
       });
     }
   });

@@ -248,7 +248,7 @@ describe('Planner', function () {
       const message = await plan(job, target, trained).then(() => 'fits', String);
       return message
         .split('; ')
-        .at(-1)
+        .at(-1)!
         .replace(/, or shard over [^,]*/, '');
     };
     assert.equal(await adviceFor(8, 2 ** 27), 'raise memory.budget, or set quantization: nf4');

@@ -161,7 +161,7 @@ function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   // Of neighbours, those are kept that leave the embedding's scaling and the final normalization out of the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
   // A cut after the statistics of the first normalization is only nearly as narrow, and would make its block differ.
-  const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1);
+  const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
@@ -171,7 +171,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   const stride = blocksPerSegment(repeats, count);
   if (ends.length < 2) return new Set();
   const first = ends[0]!;
-  const last = ends.at(-1);
+  const last = ends.at(-1)!;
   const segmentCost = (stride * (last.cost - first.cost)) / (ends.length - 1);
   const before = possible.filter(({ cost }) => cost < first.cost - segmentCost / 2);
   const between = ends.filter((end, at) => at % stride === 0 || end === last).map(({ after }) => after);

@@ -94,7 +94,7 @@ describe('completions with a cache', function () {
   /** The fixtures of the built-in programs compare whole forward passes, and the first tokens, with transformers. */
   async function compare(name: string, engine: Engine): Promise<void> {
     const withCustomLayer = (model: LayersModel) => {
-      model.layers.at(-1).getClassName = () => 'Custom';
+      model.layers.at(-1)!.getClassName = () => 'Custom';
       return model;
     };
     const { kind, samples } = await complete(name, engine, withCustomLayer);

@@ -11,7 +11,7 @@ function withPeer(peerVote: () => readonly number[]) {
       assert.equal(counts.length, buckets[bucket]!.elements);
       votes.push([...counts]);
     },
-    awaitCounts: () => Float32Array.from(peerVote(), (vote, at) => vote + votes.at(-1)[at]!),
+    awaitCounts: () => Float32Array.from(peerVote(), (vote, at) => vote + votes.at(-1)![at]!),
   };
   const options = { training: { gathers: {}, buckets }, evaluation: { batchSize: 4 }, context: { reducer } };
   return { evaluator: new Evaluator(options as unknown as EvaluatorOptions), votes };

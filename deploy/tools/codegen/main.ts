@@ -1,25 +1,25 @@
 /** Writes the generated files. With `--check`, fails if they are out of date. */
 
 import { execFileSync } from 'node:child_process';
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, globSync, mkdirSync, mkdtempDisposableSync, readFileSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
-import { main as compile } from 'assemblyscript/asc';
 import { chartFiles } from '../../../charts/generated-files.ts';
 import { valuesSchema } from '../../../charts/values-files.ts';
 import { referencePages } from '../docs/references.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
+const bin = path.join(root, 'node_modules/.bin');
 const stale = [
   ...Object.entries({ ...chartFiles, ...referencePages(valuesSchema()) }),
   ...protocols(),
-  await kernel(
+  kernel(
     'worker/communication/reduce/tree-sum.as',
     'treeSumWasm',
     '--importMemory --sharedMemory --maximumMemory 65536 --enable simd,threads,bulk-memory',
   ),
-  await kernel('worker/engine/host-kernels.as', 'hostKernelsWasm', '--initialMemory 1 --enable simd'),
+  kernel('worker/engine/host-kernels.as', 'hostKernelsWasm', '--initialMemory 1 --enable simd'),
 ].filter(([file, text]) => readOptional(path.join(root, file)) !== text);
 
 if (!process.argv.includes('--check')) {
@@ -38,42 +38,28 @@ function protocols(): (readonly [string, string])[] {
     globSync('worker/**/*.proto', { cwd: root, exclude: ['**/node_modules/**'] }).map((file) => path.dirname(file)),
   );
   return [...folders].sort().flatMap((folder) => {
-    const out = mkdtempSync(path.join(tmpdir(), 'hayate-generate-'));
-    try {
-      const bin = path.join(root, 'node_modules/.bin');
-      execFileSync(path.join(bin, 'buf'), ['generate', folder, '--template', 'buf.gen.yaml', '--output', out], {
-        cwd: root,
-        env: { ...process.env, PATH: `${bin}:${process.env.PATH}` },
-        stdio: ['ignore', 'inherit', 'inherit'],
-      });
-      return globSync('**/*.ts', { cwd: out })
-        .sort()
-        .map((file) => [path.join(folder, 'generated', file), readFileSync(path.join(out, file), 'utf8')] as const);
-    } finally {
-      rmSync(out, { recursive: true });
-    }
+    using out = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-generate-'));
+    execFileSync(path.join(bin, 'buf'), ['generate', folder, '--template', 'buf.gen.yaml', '--output', out.path], {
+      cwd: root,
+      env: { ...process.env, PATH: `${bin}:${process.env.PATH}` },
+      stdio: ['ignore', 'inherit', 'inherit'],
+    });
+    return globSync('**/*.ts', { cwd: out.path })
+      .sort()
+      .map((file) => [path.join(folder, 'generated', file), readFileSync(path.join(out.path, file), 'utf8')] as const);
   });
 }
 
 /** Embeds a kernel as base64 in a module, so that worker threads need not locate a .wasm file. */
-async function kernel(file: string, variable: string, flags: string): Promise<readonly [string, string]> {
+function kernel(file: string, variable: string, flags: string): readonly [string, string] {
   const { dir, name, base } = path.parse(file);
-  let binary: Uint8Array | undefined;
-  const { error } = await compile(
-    `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' '),
-    {
-      readFile: (read) => readOptional(path.join(root, dir, read.replace(/\.ts$/, '.as'))) ?? null,
-      writeFile: (written, contents) => {
-        if (written === `${name}.wasm` && typeof contents !== 'string') binary = contents;
-      },
-      listFiles: () => [],
-    },
-  );
-  if (error !== null || binary === undefined) throw new Error(`${base} does not compile`, { cause: error });
-  const lines =
-    Buffer.from(binary)
-      .toString('base64')
-      .match(/.{1,118}/g) ?? [];
+  using work = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-generate-'));
+  copyFileSync(path.join(root, file), path.join(work.path, `${name}.ts`));
+  // The compiler runs as a command. Importing it would add its global declarations to the whole project, in which
+  // `Array.prototype.at` never returns undefined.
+  const options = `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' ');
+  execFileSync(process.execPath, [path.join(bin, 'asc'), ...options], { cwd: work.path, stdio: 'inherit' });
+  const lines = readFileSync(path.join(work.path, `${name}.wasm`), 'base64').match(/.{1,118}/g) ?? [];
   const header = `// Generated from ${path.basename(dir)}/${base} by \`npm run generate\`. Do not edit.`;
   const text = lines.map((line) => `  '${line}'`).join(' +\n');
   return [path.join(dir, 'generated', `${name}.ts`), `${header}\nexport const ${variable} =\n${text};\n`];

@@ -24,7 +24,7 @@ function budgetOf(cluster: SimulatedCluster): string | undefined {
 
 function terminateLast(cluster: SimulatedCluster, exitCode: number, fields: object): void {
   const message = JSON.stringify({ class: 'any', rank: 1, ...fields });
-  cluster.terminate(cluster.podNames.at(-1), exitCode, { message });
+  cluster.terminate(cluster.podNames.at(-1)!, exitCode, { message });
   completeRestart(cluster);
 }
 

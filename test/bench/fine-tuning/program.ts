@@ -20,7 +20,7 @@ export default defineTraining({
     const [positions, y] = [filled(0), filled(-100)];
     packedBatch(parameters).documents.forEach((lengths, sample) => {
       const used = lengths.flatMap((length) => [...Array(length).keys()]);
-      const padding = Array.from({ length: sequenceLength - used.length }, (_, at) => lengths.at(-1) + at);
+      const padding = Array.from({ length: sequenceLength - used.length }, (_, at) => lengths.at(-1)! + at);
       positions.set([...used, ...padding], sample * sequenceLength);
       y.set(ids.subarray(0, used.length), sample * sequenceLength);
     });

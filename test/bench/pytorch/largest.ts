@@ -100,5 +100,5 @@ async function runScript(interpreter: string, script: string, args: string[]): P
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   const [output, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')]);
-  return code === 0 ? (JSON.parse(output.trim().split('\n').at(-1)) as { results: Largest[] }).results[0] : undefined;
+  return code === 0 ? (JSON.parse(output.trim().split('\n').at(-1)!) as { results: Largest[] }).results[0] : undefined;
 }

@@ -15,7 +15,7 @@ const run = (...args: string[]) => promisify(execFile)(process.execPath, [main, 
 
 async function bench(...args: string[]): Promise<Result> {
   const { stdout } = await run(...args, '--json');
-  const { bench: name, results } = JSON.parse(stdout.trim().split('\n').at(-1)) as BenchDocument<Result>;
+  const { bench: name, results } = JSON.parse(stdout.trim().split('\n').at(-1)!) as BenchDocument<Result>;
   assert.equal(name, 'train-distributed');
   return results[0] as Result;
 }

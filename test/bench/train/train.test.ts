@@ -13,7 +13,7 @@ type Row = Readonly<Record<string, unknown>> & Record<Measured, number>;
 
 async function bench(...args: string[]): Promise<BenchDocument<Row>> {
   const { stdout } = await promisify(execFile)(process.execPath, [main, ...args, '--json']);
-  return JSON.parse(stdout.trim().split('\n').at(-1)) as BenchDocument<Row>;
+  return JSON.parse(stdout.trim().split('\n').at(-1)!) as BenchDocument<Row>;
 }
 
 describe('bench train @e2e', () => {

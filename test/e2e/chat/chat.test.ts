@@ -23,7 +23,7 @@ const parameters = { ...training.parameters, data: path.join(examples, training.
 function reference(command: string, input: object) {
   const args = [path.join(import.meta.dirname, 'reference.py'), command];
   const stdout = execFileSync(transformersPython(), args, { input: JSON.stringify(input), stdio: 'pipe' });
-  return JSON.parse(String(stdout).trimEnd().split('\n').at(-1));
+  return JSON.parse(String(stdout).trimEnd().split('\n').at(-1)!);
 }
 
 /** The rows of each step. On so few steps, another order alone would change the loss by more than the tolerance. */
@@ -72,7 +72,7 @@ describe('the chat example @long', function () {
 
   it("has at most 20 lines, and a validation loss within 2 % of TRL's", async () => {
     assert.ok(manifest.trimEnd().split('\n').length <= 20);
-    const [first, last] = [validations[0]!, validations.at(-1)];
+    const [first, last] = [validations[0]!, validations.at(-1)!];
     // The matrices A get no gradient while B is 0, so they still have their random initial values after one step.
     const oneStep = manifest.replace('name: chat', 'name: start').replace('epochs: 1', 'steps: 1');
     writeFileSync(path.join(directory, 'start.yaml'), oneStep.replace(/( +)lora:/, '$1prompts: []\n$&'));
@@ -112,7 +112,7 @@ describe('bfloat16 gradients @long', () => {
       const settings = [`communication.gradientPrecision=${precision}`, 'training.parameters.prompts=[]'];
       const args = ['run', path.join(examples, 'chat.yaml'), '--json', ...settings.flatMap((each) => ['--set', each])];
       const { stdout } = await promisify(execFile)(process.execPath, [cli, ...args], { cwd: directory.path });
-      const { loss } = validationsIn(stdout).at(-1).metrics;
+      const { loss } = validationsIn(stdout).at(-1)!.metrics;
       console.log(`      ${precision}: ${loss}`);
       return loss;
     };

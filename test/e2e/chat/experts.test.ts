@@ -15,7 +15,7 @@ const model = 'ibm-granite/granite-3.1-1b-a400m-instruct';
 function reference(command: string, input: object) {
   const args = [path.join(import.meta.dirname, 'reference.py'), command];
   const stdout = execFileSync(transformersPython(), args, { input: JSON.stringify(input), stdio: 'pipe' });
-  return JSON.parse(String(stdout).trimEnd().split('\n').at(-1));
+  return JSON.parse(String(stdout).trimEnd().split('\n').at(-1)!);
 }
 
 describe('the chat example with a published mixture of experts @long', function () {

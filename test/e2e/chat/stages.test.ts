@@ -143,7 +143,7 @@ describe('SFT and then DPO of SmolLM2 @long', function () {
     };
     const script = path.join(import.meta.dirname, 'reference.py');
     const stdout = execFileSync(transformersPython(), [script, 'margins'], { input: JSON.stringify(request) });
-    const { adapter, merged } = JSON.parse(String(stdout).trimEnd().split('\n').at(-1));
+    const { adapter, merged } = JSON.parse(String(stdout).trimEnd().split('\n').at(-1)!);
     console.log(`      loss from ${first.loss} to ${last.loss}; margin ${adapter}, and ${merged} after merging`);
     assertClose(first.loss, Math.LN2);
     assert.equal(JSON.parse(read('chat-dpo/config.json')).dtype, 'bfloat16');

@@ -53,7 +53,7 @@ export function shardingOptions(
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
   const divisors = [1];
   for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
-    if (options.batchSize % count === 0 && count >= 2 * divisors.at(-1)) divisors.push(count);
+    if (options.batchSize % count === 0 && count >= 2 * divisors.at(-1)!) divisors.push(count);
   }
   const elements = (ids: readonly { value: number }[]) =>
     ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);

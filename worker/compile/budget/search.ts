@@ -56,7 +56,7 @@ export class StrategySearch {
   async choose(budgetBytes: number): Promise<Candidate> {
     const path = await this.descend(budgetBytes);
     const previous = path.at(-2);
-    const last = path.at(-1);
+    const last = path.at(-1)!;
     if (previous === undefined || last.deviceBytes > budgetBytes) return last;
     const machine = { ...this.#machine, deviceBytes: budgetBytes };
     let best = last;

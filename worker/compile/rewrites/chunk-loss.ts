@@ -38,7 +38,7 @@ export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
   );
   if ([...head.nodes.keys()].flatMap(inputsOf).some((id) => later.has(id))) return undefined;
 
-  const last = [...head.nodes.keys()].at(-1);
+  const last = [...head.nodes.keys()].at(-1)!;
   const { before = [], after = [] } = Object.groupBy(
     graph.nodes.filter((node) => !head.nodes.has(node)),
     (node) => (node.id < last.id && !later.has(outputOf(node)) ? 'before' : 'after'),

@@ -104,7 +104,7 @@ export function estimateSegmentBytes(
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
       // The zeros that a scatter adds to depend on nothing.
-      if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1).first = 0;
+      if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1)!.first = 0;
     }
   }
   const end = calls.length + 1;

@@ -118,7 +118,7 @@ describe('A corpus', function () {
     }
     const location = 'hf://datasets/a/b@refs/convert/parquet/c d.parquet';
     await assert.rejects(openDatasetFile(location, { ...env, HF_TOKEN: 'secret' }, assert.fail).size(), /HTTP 404/);
-    const { url, headers } = server.requests.at(-1);
+    const { url, headers } = server.requests.at(-1)!;
     assert.equal(url, '/datasets/a/b/resolve/refs%2Fconvert%2Fparquet/c%20d.parquet');
     assert.equal(headers.authorization, 'Bearer secret');
     for (const path of ['a/b', 'a/b/../../c.jsonl', '../a/b.jsonl'])

@@ -118,7 +118,7 @@ describe('batch normalization in training', () => {
       moving_mean: numbers(5, 3),
       moving_variance: numbers(5, 4).map(Math.abs),
     };
-    const tail = (name: string) => name.split('/').at(-1);
+    const tail = (name: string) => name.split('/').at(-1)!;
     const variables = graph.variables.map(({ name }) => start[tail(name)]!);
     const feeds = feedsOf(graph, 9);
     const { loss: stockLoss, tensors } = await stockStep(start, feeds);

@@ -285,7 +285,7 @@ interface Activated {
 }
 
 const used = new Set<string>();
-const sameTail = (a: string, b: string) => a.split('/').at(-1) === b.split('/').at(-1).replace(/_\d+$/, '');
+const sameTail = (a: string, b: string) => a.split('/').at(-1) === b.split('/').at(-1)!.replace(/_\d+$/, '');
 
 function distance(a: ArrayLike<number>, b: ArrayLike<number>): number {
   let [worst, scale] = [0, 1e-3];

@@ -43,8 +43,8 @@ function groupedLinearGrad(
   { x, dy, groups }: Inputs<'x' | 'dy' | 'groups'>,
   { numGroups }: { numGroups: number },
 ): TensorInfo {
-  const inputs = x.shape.at(-1);
-  const outputs = dy.shape.at(-1);
+  const inputs = x.shape.at(-1)!;
+  const outputs = dy.shape.at(-1)!;
   const { blockRows, blocksByGroup } = assignBlocks(device, groups, numGroups);
   const gradient = device.compute([numGroups, outputs, inputs], (target) => target.fill(0));
   for (const [group, blocks] of blocksByGroup) {
@@ -72,8 +72,8 @@ function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
   for (const [assignment, group] of device.view(groups).entries()) {
     const blocks = blocksByGroup.get(group) ?? [[]];
     blocksByGroup.set(group, blocks);
-    if (blocks.at(-1).length === blockRows) blocks.push([]);
-    blocks.at(-1).push(assignment);
+    if (blocks.at(-1)!.length === blockRows) blocks.push([]);
+    blocks.at(-1)!.push(assignment);
   }
   return { blockRows, blocksByGroup };
 }
@@ -85,7 +85,7 @@ function rowOf({ shape }: TensorInfo, groups: TensorInfo, assignment: number): n
 
 /** Returns `[1, blockRows, features]`, padded with zeros. */
 function gatherRows(device: Device, x: TensorInfo, groups: TensorInfo, block: number[], blockRows: number) {
-  const features = x.shape.at(-1);
+  const features = x.shape.at(-1)!;
   return device.compute([1, blockRows, features], (target) => {
     const source = device.floats(x);
     for (const [row, assignment] of block.entries()) {

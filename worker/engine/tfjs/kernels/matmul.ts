@@ -27,7 +27,7 @@ function matmul(kernel: string) {
 function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: KernelAttrs): TensorInfo {
   const { a, b } = inputs;
   const [rows, inner] = a.shape.slice(-2) as [number, number];
-  const columns = b.shape.at(-1);
+  const columns = b.shape.at(-1)!;
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const count = elementsOf(outer);
   // The stock kernel flattens the batch axes, so it cannot broadcast only some of them.
@@ -59,7 +59,7 @@ function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], posit
   let stride = 1;
   let rest = position;
   for (let axis = -1; axis >= 2 - shape.length; axis--) {
-    const size = shape.at(axis - 2);
+    const size = shape.at(axis - 2)!;
     index += (rest % size) * stride;
     stride *= size;
     rest = Math.floor(rest / batchShape.at(axis)!);

@@ -163,7 +163,7 @@ describe('mixtures of experts @integration', function () {
       it(`reports the imbalance of ${model} without the padding`, async () => {
         const { training, state } = await open(fixture(model));
         const { measured } = await trainSingleRank(training, { state, steps: 1 });
-        assert.ok(Math.abs(measured.at(-1).metrics['expertImbalance']! - reference.imbalances[model]) < 1e-6);
+        assert.ok(Math.abs(measured.at(-1)!.metrics['expertImbalance']! - reference.imbalances[model]) < 1e-6);
       });
   });
 
