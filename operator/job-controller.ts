@@ -30,7 +30,7 @@ import { type ControllerParts, trainingJobController } from './trainingjob/contr
 import type { PlanSettings } from './trainingjob/decision.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
-import { lossOf } from './trainingjob/failure/lost-nodes.ts';
+import { lossOfNode } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
@@ -211,7 +211,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
     // The first list reports every node.
     if (!nodes.synced) return;
-    const isLost = lossOf(nodes.store, change?.object.metadata.name) !== undefined;
+    const isLost = lossOfNode(nodes.store, change?.object.metadata.name) !== undefined;
     const isReadinessNew =
       change?.kind === 'update' &&
       !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);

@@ -1,5 +1,6 @@
 /*
- * The format in which `communication.quantization` sends a vector of float32 values.
+ * The format in which `communication.quantization` sends a vector of float32 values. The kernels that encode and decode
+ * it are in xla/lowering/kernels/block-quantization.ts.
  *
  * The vector is padded with zeros to an even number of blocks of 64 values. A block's scale is its largest magnitude
  * divided by the largest level (7 or 127), rounded to bfloat16. Each value is stored as the nearest level, in two's

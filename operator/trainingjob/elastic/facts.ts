@@ -5,7 +5,7 @@ import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
-import { lossOf, nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
@@ -76,7 +76,7 @@ export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
 function placedWorkers(observed: Observed, size: number): number | undefined {
   const { status, pods, nodes, nowMs } = observed;
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
-  const isLost = (pod: Pod) => nodeLossOf(pod, nodes) !== undefined;
+  const isLost = (pod: Pod) => lossOfPodNode(pod, nodes) !== undefined;
   const willFreeItsNode = (pod: Pod) => Date.parse(pod.metadata.deletionTimestamp ?? '') > nowMs && !isLost(pod);
   if (pods.some(willFreeItsNode)) return undefined;
 
@@ -132,7 +132,7 @@ function roomForMoreWorkers(observed: Observed, job: Job): number {
   // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
   const enoughForFullSize = job.maxReplicas ?? 0;
   if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? enoughForFullSize : 0;
-  const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !nodeLossOf(pod, nodes);
+  const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOfPodNode(pod, nodes);
   return standby.filter(holdsNode).length;
 }
 
@@ -146,7 +146,7 @@ export function nodeCapacityOf({ pods, nodes }: Observed): number | undefined {
   const worker = pods.find(isActive);
   if (worker === undefined || nodes === undefined) return undefined;
   const { [hostnameLabel]: _pinned, ...nodeSelector } = worker.spec.nodeSelector ?? {};
-  const up = nodes.list().filter(({ metadata }) => lossOf(nodes, metadata.name) === undefined);
+  const up = nodes.list().filter(({ metadata }) => lossOfNode(nodes, metadata.name) === undefined);
   return up.reduce((sum, node) => sum + capacityFor({ ...worker.spec, nodeSelector }, node), 0);
 }
 

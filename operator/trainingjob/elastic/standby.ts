@@ -11,7 +11,7 @@ import { type Action, type Plan, waking } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { nodeLossOf } from '../failure/lost-nodes.ts';
+import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
@@ -47,7 +47,7 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
     attemptOf(pod) !== status.attempt ||
     pod.metadata.deletionTimestamp !== undefined ||
     pod.metadata.annotations?.[avoidedAnnotation] !== avoided ||
-    nodeLossOf(pod, nodes) !== undefined;
+    lossOfPodNode(pod, nodes) !== undefined;
   const retryLeftMs = (pod: Pod) => timeLeft(`retry ${pod.metadata.uid}`, retryMs);
   const failed = standby.filter((pod) => hasEnded(pod) && !isStale(pod));
   const removal = removePods(observed, job, [

@@ -26,7 +26,7 @@ const shutdownTaints = ['node.cloudprovider.kubernetes.io/shutdown', 'node.kuber
  * Undefined if the node is up, or if the operator may not list nodes.
  * @param sinceMs also reports a node that is up, if its readiness has changed after this time
  */
-export function lossOf(
+export function lossOfNode(
   nodes: Cache<Node> | undefined,
   name: string | undefined,
   sinceMs = Infinity,
@@ -52,12 +52,12 @@ function restartOf(name = 'unknown'): NodeLoss {
 }
 
 /** Whether a pod's node is lost, in any phase of the pod. */
-export function nodeLossOf({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
+export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
   const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
   if (nodes !== undefined) {
     // A template may name a node that has never existed.
     const hasHadNode = status?.containerStatuses !== undefined || conditionOfPod('PodScheduled')?.status === 'True';
-    return hasHadNode ? lossOf(nodes, spec.nodeName) : undefined;
+    return hasHadNode ? lossOfNode(nodes, spec.nodeName) : undefined;
   }
   // Without access to Nodes, only a pod that was ready tells: the node lifecycle controller clears its condition Ready,
   // but not the readiness of its containers.
@@ -70,7 +70,7 @@ export function nodeLossOf({ spec, status }: Pod, nodes: Cache<Node> | undefined
 /** Whether no kubelet will confirm the pod's termination. One that is shutting down still stops its pods gracefully. */
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
-  return nodeLossOf(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
+  return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
 }
 
 export function isOfLostNode({ class: kind, reason }: Failure): boolean {
@@ -79,8 +79,8 @@ export function isOfLostNode({ class: kind, reason }: Failure): boolean {
 
 /**
  * Gives a pod on a lost node the condition DisruptionTarget, so that it counts as evicted at once. Kubernetes does that
- * only after the pod's toleration, or after the worker has been taken for failed. An unreachable node is up if the
- * group still trains, and even an eviction then does not reach its pod. So it is if its starting worker answers.
+ * only after the pod's toleration, or after the worker has been taken for failed. An unreachable node counts as up
+ * while its starting worker answers, or while the group still trains. In the latter case, an eviction is ignored too.
  */
 export function withNodeLoss(
   pod: Pod,
@@ -89,7 +89,7 @@ export function withNodeLoss(
   testimonies: readonly Testimony[],
 ): Pod {
   const { conditions = [] } = pod.status ?? {};
-  const current = nodeLossOf(pod, nodes);
+  const current = lossOfPodNode(pod, nodes);
   const isInGroup = !isStandby(pod) && attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
   const mayBeUp = current?.reason === 'NodeUnreachable' && isInGroup;
   const isRunning = isTrue(job, 'Running');
@@ -120,5 +120,5 @@ function wasLostInRestart(pod: Pod, nodes: Cache<Node> | undefined, job: Trainin
     return (status?.containerStatuses ?? []).some(({ state }) => state?.terminated && hasVanished(state.terminated));
   const hasRun = isTrue(job, 'Running') || attemptOf(pod) < (job.attempt ?? 0);
   const startedMs = Date.parse(status?.startTime ?? '');
-  return hasRun || lossOf(nodes, spec.nodeName, startedMs)?.reason === 'NodeRestarted';
+  return hasRun || lossOfNode(nodes, spec.nodeName, startedMs)?.reason === 'NodeRestarted';
 }

@@ -15,7 +15,7 @@ import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
 import { canShrinkInstead } from '../elastic/facts.ts';
 import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
@@ -150,7 +150,7 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
   if (nodes === undefined || !(isSilence || isNotice)) return plan;
   // The operator may not have asked the workers since the node was lost.
   for (const pod of running.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
-    const loss = nodeLossOf(pod, nodes);
+    const loss = lossOfPodNode(pod, nodes);
     if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
   }
   const leftMs = observed.timeLeft('node verdict', nodeVerdictMs + (isNotice ? shutdownNoticeMs : 0));
@@ -181,13 +181,13 @@ function untilSuccessMs(observed: Observed, { members, terminations }: Group): n
   // A replacement has no group left to join.
   if (isRecovering(status)) return 0;
   const mayExit = ({ pod, state }: Member) =>
-    (state.kind === 'running' || state.kind === 'waiting') && nodeLossOf(pod, nodes) === undefined;
+    (state.kind === 'running' || state.kind === 'waiting') && lossOfPodNode(pod, nodes) === undefined;
   return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
 }
 
 /** Workers become ready together, so one whose kubelet is silent is ready if a worker on another node is. */
 function readinessAmong(members: readonly Member[], { nodes }: Observed): (member: Member) => boolean {
-  const isUnreported = ({ pod }: Member) => nodeLossOf(pod, nodes) !== undefined;
+  const isUnreported = ({ pod }: Member) => lossOfPodNode(pod, nodes) !== undefined;
   const isAnyUp = members.some((member) => isUp(member.state) && !isUnreported(member));
   return (member) => isUp(member.state) || (isAnyUp && member.state.kind === 'running' && isUnreported(member));
 }
@@ -219,7 +219,7 @@ export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings)
 function runningConditions({ status, nodes }: Observed, members: readonly Member[]): DesiredCondition[] {
   const message = `attempt ${status.attempt}: all workers are ready`;
   const running = members.filter(({ state }) => state.kind === 'running');
-  const loss = running.map(({ pod }) => nodeLossOf(pod, nodes)).find(Boolean);
+  const loss = running.map(({ pod }) => lossOfPodNode(pod, nodes)).find(Boolean);
   const outlook = 'the job continues as long as its workers do';
   return [
     accepted,

@@ -3,7 +3,7 @@
  * node, so it does not mention the volume while the other nodes are full.
  */
 import type { PersistentVolume, Pod } from '../../kube/core.ts';
-import { lossOf } from '../failure/lost-nodes.ts';
+import { lossOfNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { selectsNode } from './competition.ts';
 
@@ -16,7 +16,7 @@ export function claimKeyOf({ spec }: PersistentVolume): string | undefined {
 export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string | undefined {
   const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
   if (nodes === undefined || claims.length === 0) return undefined;
-  const usable = nodes.list().filter((node) => selectsNode(pod.spec, node) && !lossOf(nodes, node.metadata.name));
+  const usable = nodes.list().filter((node) => selectsNode(pod.spec, node) && !lossOfNode(nodes, node.metadata.name));
   // The pod would find no node without its volumes either.
   if (usable.length === 0) return undefined;
   const isOutOfReach = ({ spec }: PersistentVolume) => {

@@ -5,7 +5,7 @@ import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
-import { lossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
 import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -67,10 +67,10 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
   const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
     // The silence began shortly before the failure, and the node may be back by now.
     const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
-    if (kind === 'unresponsive' || kind === 'terminated') return lossOf(nodes, node, sinceMs);
+    if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
     // Such a failure names a survivor. The silent pod is still there, since no kubelet confirms its deletion.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
-    return peers.map(({ spec }) => lossOf(nodes, spec.nodeName, sinceMs)).find(Boolean);
+    return peers.map(({ spec }) => lossOfNode(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };
   const failure = failures.find((each) => nowMs - Date.parse(each.time) < 5 * nodeVerdictMs && lossBehind(each));
   if (failure === undefined || restarts === undefined || restarts.counted <= (restarts.recovered ?? 0)) return status;

@@ -2,7 +2,7 @@
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
-import { isOfLostNode, lossOf, nodeLossOf, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { isOfLostNode, lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
 /** The failures since the job last trained. One that a kubelet has dated may be a little older than that. */
@@ -16,7 +16,10 @@ function failuresOfOutage({ status }: Observed): Failure[] {
 function describeLostNodes(observed: Observed): string[] {
   const { pods, nodes } = observed;
   const failures = failuresOfOutage(observed).filter(isOfLostNode);
-  const losses = [...pods.map((pod) => nodeLossOf(pod, nodes)), ...failures.map(({ node }) => lossOf(nodes, node))];
+  const losses = [
+    ...pods.map((pod) => lossOfPodNode(pod, nodes)),
+    ...failures.map(({ node }) => lossOfNode(nodes, node)),
+  ];
   return [...new Set(losses.flatMap((loss) => loss?.message ?? []))].sort();
 }
 

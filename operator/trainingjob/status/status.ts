@@ -9,7 +9,7 @@ import type { Pod } from '../../kube/core.ts';
 import type { EventContent } from '../../kube/events.ts';
 import { conditionOf, type DesiredCondition, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
-import { nodeLossOf } from '../failure/lost-nodes.ts';
+import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import { loweredBudgetCondition } from '../failure/memory-retries.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
@@ -98,7 +98,7 @@ export function countWorkers(observed: Observed, job: Job): NonNullable<Training
     .map((pod): WorkerState => {
       const state = workerState(pod, observed.nowMs);
       // The pod of an unreachable node keeps the last status that its kubelet wrote.
-      const isStale = state.kind === 'running' && nodeLossOf(pod, observed.nodes) !== undefined;
+      const isStale = state.kind === 'running' && lossOfPodNode(pod, observed.nodes) !== undefined;
       return isStale ? { kind: 'running', ready: false } : state;
     });
   states.push(...removedAfterTraining(observed, job).map(() => ({ kind: 'succeeded' }) as const));

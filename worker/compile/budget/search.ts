@@ -4,7 +4,7 @@ import type { Strategy } from './strategy.ts';
 
 /**
  * The values of each dimension, starting with the fastest. `forwardSegments` may end with values below its first: with
- * recomputation, fewer segments save the activations at their borders.
+ * recomputation, fewer segments have fewer borders, whose activations must be kept.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 

@@ -37,7 +37,7 @@ import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import { withNewestSnapshot } from '../rollback.ts';
 import { checkBaseFiles, loadBaseModel } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
-import { resume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
+import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
 import type { Saver } from '../state/saver.ts';
 import { openShardGroup, type Probed, type ShardGroup } from '../state/shard-group.ts';
@@ -162,7 +162,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     state: local,
     history,
     warnings: raised,
-  } = resume(attempt, newest, identityAt(newest.state), steps(newest.state));
+  } = applyResume(attempt, newest, identityAt(newest.state), steps(newest.state));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) attempt.log.warn(message);

@@ -54,8 +54,8 @@ export interface Restored {
 
 /**
  * Finds this rank's initial state: the job's newest valid checkpoint, else that of checkpoint.resumeFrom, else
- * `initial`. Rank 0 is authoritative, and ranks with a different state later fetch it. Rank 0 throws WorkerError if the
- * job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
+ * `initial`. Rank 0 is authoritative, and the other ranks fetch its state if theirs differs. Rank 0 throws WorkerError
+ * if the job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
  */
 export async function restore(context: Context, requirements: Requirements, identity: JobIdentity): Promise<Restored> {
   const { config, log } = context;
@@ -255,7 +255,7 @@ export function withDuration(identity: JobIdentity, start: TrainingState, steps:
  * Applies {@link planResume} to a state that it does not refuse, and reports the progress that is lost.
  * @param steps the last step of this job
  */
-export function resume(
+export function applyResume(
   { config }: Pick<Context, 'config'>,
   restored: Restored,
   identity: JobIdentity,
