@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -92,6 +92,19 @@ describe("README's release with Debian's container tools @long @linux", function
     it('works with BuildKit', async () => {
       assert.doesNotMatch(await assertReleases('docker', { ...env, DOCKER_BUILDKIT: '1' }), /^Step 1/m);
     });
+  });
+
+  it('succeeds with Buildah when it is run again after a refused push', async () => {
+    const env = { ...(await openBuildah(new Date())).env, HELM: path.join(binaries, 'helm') };
+    const storage = mkdtempSync(inDirectory('registry-'));
+    const output = inDirectory('retried');
+    const release = async (isReadOnly: boolean) => {
+      using server = await startRegistry({ directory: storage, isReadOnly });
+      await runRelease(['--registry', `localhost:${server.port}/ml`, '--output', output, '--images', 'operator'], env);
+    };
+    await assert.rejects(release(true), { stderr: /could not be pushed/ });
+    await release(false);
+    assert.ok(existsSync(path.join(output, 'SHA256SUMS')));
   });
 
   it('works with Podman', async () => {

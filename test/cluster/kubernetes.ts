@@ -14,6 +14,8 @@ import { waitForJob } from '../e2e/local-cluster.ts';
 const execute = promisify(execFile);
 /** Long enough for a heavily loaded machine. */
 const timeoutMs = 500_000;
+/** Requests to a real API server take CPU time from the pods. */
+const pollMs = 250;
 
 /** Client of the test node's API server. */
 export const client = new KubeClient({
@@ -68,7 +70,7 @@ export async function jobUntil(
   name: string,
   condition: (status: TrainingJobStatus) => boolean,
 ): Promise<TrainingJobStatus> {
-  const { status = {} } = await waitForJob({ client }, name, (job) => condition(job.status ?? {}), timeoutMs);
+  const { status = {} } = await waitForJob({ client }, name, (job) => condition(job.status ?? {}), timeoutMs, pollMs);
   return status;
 }
 
@@ -82,6 +84,17 @@ export async function waitForSuccess(name: string): Promise<TrainingJobStatus> {
 export async function apply(...items: object[]): Promise<void> {
   await run('kubectl', ['apply', '--filename=-'], JSON.stringify({ apiVersion: 'v1', kind: 'List', items }));
 }
+
+/** A program that computes next to nothing. It needs {@link applySmallProgram}. */
+export const smallProgram = { configMap: { name: 'programs' }, module: 'small.ts' };
+
+export const applySmallProgram = (): Promise<void> =>
+  apply({
+    apiVersion: 'v1',
+    kind: 'ConfigMap',
+    metadata: { name: 'programs', namespace: 'default' },
+    data: { 'small.ts': readFileSync(new URL('../e2e/programs/small.ts', import.meta.url), 'utf8') },
+  });
 
 /** Runs a shell command in the node's namespaces. */
 export const onNode = (line: string): Promise<string> =>

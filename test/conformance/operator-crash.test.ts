@@ -75,9 +75,14 @@ async function runScenario(crashAt: number, when: 'before' | 'after'): Promise<{
   }
 }
 
-describe('an operator crash @e2e', () => {
-  it('does not change the outcome, at any write', async function () {
-    this.timeout(600_000);
+describe('an operator crash @e2e', function () {
+  this.timeout(600_000);
+
+  // A crash before a write leaves the same objects as a crash after the previous one.
+  it('does not change the outcome, at any write whose response is lost', () => crashAtEveryWrite('after'));
+  it('does not change the outcome, at any write that does not arrive @long', () => crashAtEveryWrite('before'));
+
+  async function crashAtEveryWrite(when: 'before' | 'after'): Promise<void> {
     const undisturbed = await runScenario(Number.POSITIVE_INFINITY, 'before');
     assert.deepEqual(undisturbed.seen, {
       phase: 'Succeeded',
@@ -97,17 +102,15 @@ describe('an operator crash @e2e', () => {
       pods: ['vgg-w0-a3', 'vgg-w1-a3'],
       created: ['vgg-w0-a1', 'vgg-w0-a3', 'vgg-w1-a1', 'vgg-w1-a2', 'vgg-w1-a3'],
     });
-    const points = Array.from({ length: undisturbed.writes }, (_, i) => i + 1).flatMap((write) =>
-      (['before', 'after'] as const).map((when) => ({ write, when })),
-    );
-    assert.ok(points.length >= 20, `only ${points.length} crash points`);
+    const writes = Array.from({ length: undisturbed.writes }, (_, i) => i + 1);
+    assert.ok(writes.length >= 10, `only ${writes.length} writes`);
     // The scenarios mostly wait, so run several concurrently.
     const runScenarios = async () => {
-      for (let point = points.shift(); point !== undefined; point = points.shift()) {
-        const { seen } = await runScenario(point.write, point.when);
-        assert.deepEqual(seen, undisturbed.seen, `crash ${point.when} write ${point.write}`);
+      for (let write = writes.shift(); write !== undefined; write = writes.shift()) {
+        const { seen } = await runScenario(write, when);
+        assert.deepEqual(seen, undisturbed.seen, `crash ${when} write ${write}`);
       }
     };
     await Promise.all([runScenarios(), runScenarios(), runScenarios(), runScenarios()]);
-  });
+  }
 });

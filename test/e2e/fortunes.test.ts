@@ -30,20 +30,20 @@ describe('the language model example', function () {
     return validation.metrics.loss;
   }
 
-  async function assertSameLoss(maxLoss: number): Promise<void> {
-    const [one, four] = [await validationLoss(1), await validationLoss(4)];
-    assert.ok(one < maxLoss && Math.abs(one - four) < 1e-4, `${one} and ${four}`);
+  async function assertSameLoss(workers: number, maxLoss: number): Promise<void> {
+    const [one, several] = [await validationLoss(1), await validationLoss(workers)];
+    assert.ok(one < maxLoss && Math.abs(one - several) < 1e-4, `${one} and ${several}`);
   }
 
-  it('has the same validation loss on one and four workers with a small text @e2e', async () => {
+  it('has the same validation loss on one and two workers with a small text @e2e', async () => {
     const clauses = readFileSync(path.join(root, 'LICENSE'), 'utf8').split(/[,.\n]/);
     writeFileSync(path.join(directory, 'license'), clauses.join('\n%\n'));
     await node(path.join(example, 'prepare.ts'), directory, directory);
-    await assertSameLoss(3.5); // a uniform prediction has ln 97 = 4.57
+    await assertSameLoss(2, 3.5); // a uniform prediction has ln 97 = 4.57
   });
 
   it("has the same validation loss on one and four workers with Debian's fortunes @long", async () => {
     await node(path.join(example, 'prepare.ts'), directory);
-    await assertSameLoss(2.4);
+    await assertSameLoss(4, 2.4);
   });
 });

@@ -8,9 +8,16 @@ import { promisify } from 'node:util';
 import { stringify } from 'yaml';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { freshCluster, isFinished, mnistJob, waitForJob, workerPids } from './local-cluster.ts';
+import { programNamed } from './outcomes.ts';
 
 const run = promisify(execFile);
 const installed = spawnSync('kubectl', ['version', '--client']).status === 0;
+
+/** A job that waits for its data, so that it lasts long enough for kubectl to act on it. */
+const slow = (replicas: number, steps: number) => ({
+  workers: { replicas },
+  training: { program: programNamed('small'), parameters: { batchMs: 50 }, globalBatchSize: 8, steps },
+});
 
 describe('the walk-through with kubectl @cluster', () => {
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
@@ -74,11 +81,11 @@ describe('the walk-through with kubectl @cluster', () => {
   it('applies a job, watches it, describes it and reads its logs', async function () {
     this.timeout(180_000);
     const watch = follow('get', 'tj', '-w');
-    const file = manifest('walk');
+    const file = manifest('walk', slow(2, 300));
     assert.equal(await kubectl('apply', '-f', file), 'trainingjob.hayate.dev/walk created\n');
     assert.equal(await kubectl('apply', '-f', file), 'trainingjob.hayate.dev/walk unchanged\n');
     await kubectl('wait', '--for=condition=Running', 'tj/walk', '--timeout=60s');
-    assert.match(await kubectl('get', 'pods'), /^NAME +READY +STATUS +RESTARTS +AGE\n(walk-w[0-3]-a1 .*\n){4}$/);
+    assert.match(await kubectl('get', 'pods'), /^NAME +READY +STATUS +RESTARTS +AGE\n(walk-w[01]-a1 .*\n){2}$/);
     const logs = follow('logs', '-f', 'walk-w0-a1');
     await kubectl('wait', '--for=condition=Succeeded', 'tj/walk', '--timeout=120s');
 
@@ -99,22 +106,18 @@ describe('the walk-through with kubectl @cluster', () => {
 
   it('suspends a job, scales it, resumes it from its checkpoint, and deletes it', async function () {
     this.timeout(240_000);
-    await kubectl(
-      'apply',
-      '-f',
-      manifest('pause', { training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 400 } }),
-    );
+    await kubectl('apply', '-f', manifest('pause', slow(2, 400)));
     await waitForJob(
       cluster,
       'pause',
       (job) => (job.status?.checkpoint?.step ?? 0) > 0 || job.status?.phase === 'Running',
       60_000,
     );
-    assert.match(await refused('scale', 'tj/pause', '--replicas=2'), /workers can change only while suspend is true/);
+    assert.match(await refused('scale', 'tj/pause', '--replicas=1'), /workers can change only while suspend is true/);
     await kubectl('patch', 'tj', 'pause', '--type=merge', '-p', '{"spec":{"suspend":true}}');
     await kubectl('wait', '--for=condition=Suspended', 'tj/pause', '--timeout=60s');
     await waitForJob(cluster, 'pause', () => workerPids(cluster.directory).length === 0, 30_000);
-    await kubectl('scale', 'tj/pause', '--replicas=2');
+    await kubectl('scale', 'tj/pause', '--replicas=1');
     await kubectl('patch', 'tj', 'pause', '--type=merge', '-p', '{"spec":{"suspend":false}}');
     const ended = await waitForJob(cluster, 'pause', isFinished, 120_000);
     assert.equal(ended.status?.phase, 'Succeeded', JSON.stringify(ended.status));
@@ -131,14 +134,9 @@ describe('the walk-through with kubectl @cluster', () => {
 
   it('deletes a running job with its processes', async function () {
     this.timeout(120_000);
-    await kubectl(
-      'apply',
-      '--server-side',
-      '-f',
-      manifest('gone', { training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 4000 } }),
-    );
+    await kubectl('apply', '--server-side', '-f', manifest('gone', slow(2, 4000)));
     await waitForJob(cluster, 'gone', (job) => job.status?.phase === 'Running', 60_000);
-    assert.equal(workerPids(cluster.directory).length, 4);
+    assert.equal(workerPids(cluster.directory).length, 2);
     await kubectl('delete', 'tj', 'gone');
     await kubectl('wait', '--for=delete', 'pod', '-l', 'hayate.dev/job=gone', '--timeout=40s');
     assert.deepEqual(workerPids(cluster.directory), []);
@@ -168,11 +166,7 @@ describe('the walk-through with kubectl @cluster', () => {
   });
 
   it('explains unsupported requests', async () => {
-    await kubectl(
-      'apply',
-      '-f',
-      manifest('shell', { training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 4000 } }),
-    );
+    await kubectl('apply', '-f', manifest('shell', slow(1, 4000)));
     await waitForJob(cluster, 'shell', (job) => job.status?.phase === 'Running', 60_000);
     assert.match(await refused('exec', 'shell-w0-a1', '--', 'ls'), /exec is not served here/);
     await kubectl('delete', 'tj', 'shell');

@@ -83,13 +83,14 @@ export async function waitForJob(
   name: string,
   condition: (job: TrainingJob) => boolean,
   timeoutMs: number,
+  pollMs = 50,
 ): Promise<TrainingJob> {
   const deadline = Date.now() + timeoutMs;
   for (;;) {
     const job = await jobOf(cluster, name);
     if (condition(job)) return job;
     if (Date.now() > deadline) throw new Error(`${name}: not in ${timeoutMs} ms; status ${JSON.stringify(job.status)}`);
-    await sleep(50);
+    await sleep(pollMs);
   }
 }
 

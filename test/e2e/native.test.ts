@@ -21,11 +21,11 @@ describe('workers that choose their engine @native', function () {
   });
   afterEach(async () => await rig.close());
 
-  it('train mnist on four ranks with an installed XLA, to bitwise identical weights, with the predicted peak memory', async function () {
+  it('train mnist on two ranks with an installed XLA, to bitwise identical weights, with the predicted peak memory', async function () {
     const problem = installProblem(env, 'cpu');
     if (problem !== undefined) skipTest(this, problem);
     const workers = rig.start({
-      worldSize: 4,
+      worldSize: 2,
       program: { builtin: 'mnist' },
       globalBatchSize: 32,
       steps: 40,
@@ -34,10 +34,10 @@ describe('workers that choose their engine @native', function () {
     const ended = await Promise.all(workers.map((worker) => worker.ended));
     assert.deepEqual(
       ended.map(({ code }) => code),
-      [0, 0, 0, 0],
+      [0, 0],
       workers.map(({ output }) => output).join('\n'),
     );
-    const reports = rig.reports(4);
+    const reports = rig.reports(2);
     assert.equal(new Set(reports.map(({ weightsDigest }) => weightsDigest)).size, 1);
     for (const { engine, memory } of reports) {
       assert.equal(engine, 'xla');

@@ -33,6 +33,7 @@ describe('the bytes that one of two pods sends per trained weight and update, as
       device: 'cpu',
       precision: 'bfloat16',
       cases: `${ranks}:0.1`,
+      gigabits: 2,
       steps: 40,
       clip: 1,
       peers: '',

@@ -9,7 +9,7 @@ import { engineEnvOf } from './engine-env.ts';
 import { complete, programNamed } from './outcomes.ts';
 import { patience, range, type WorkerGroupOptions, WorkerRig } from './worker-group.ts';
 
-describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function () {
+describe('a job with a batch of 8 that goes to 3 pods and back', function () {
   this.timeout(1_800_000);
   let rig: WorkerRig;
   beforeEach(() => {
@@ -18,13 +18,14 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
   afterEach(() => rig.close());
 
   /** Asserts that the job ends within 1e-5 of an undisturbed run on `ranks`, and returns its weights. */
-  async function resizeAndCompare(options: WorkerGroupOptions, ranks: number): Promise<number[]> {
+  async function resizeAndCompare(options: WorkerGroupOptions, pods: number, ranks: number): Promise<number[]> {
     const job = { ...patience, ...options, globalBatchSize: 8 };
-    for (const [at, worldSize] of [4, 3, 4].entries())
+    for (const [at, worldSize] of [pods, 3, pods].entries())
       await complete(rig, { ...job, worldSize, attempt: at + 1, steps: 4 * (at + 1) });
     const [report] = globSync(path.join(rig.directory, 'checkpoints/models/default/job/*.html'));
-    assert.match(readFileSync(report!, 'utf8'), /from 4 to 3 after step 4, from 3 to 4 after step 8/);
-    const loss = rig.reports(4)[0]!.loss!;
+    const resizes = new RegExp(`from ${pods} to 3 after step 4, from 3 to ${pods} after step 8`);
+    assert.match(readFileSync(report!, 'utf8'), resizes);
+    const loss = rig.reports(pods)[0]!.loss!;
     const whole = await complete(rig, { ...job, worldSize: ranks, steps: 12, jobUid: 'uid-2', jobName: 'whole' });
     assert.ok(Math.abs(loss - whole.reports[0]!.loss!) < 1e-5, `loss ${loss} instead of ${whole.reports[0]!.loss}`);
     const actual = await weightsOf('job');
@@ -59,7 +60,7 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
   }
 
   it('sees every sample of a WebDataset once, in the same step as on one rank @e2e', async () => {
-    assertOneVisitEach(await resizeAndCompare(await visitsInShards(), 1));
+    assertOneVisitEach(await resizeAndCompare(await visitsInShards(), 2, 1));
   });
 
   it('has a standby pod that idles until it is deleted @e2e', async () => {
@@ -80,6 +81,6 @@ describe('a job with a batch of 8 that goes from 4 pods to 3 and back', function
       validationSplit: 0,
     };
     const xla = { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' };
-    await resizeAndCompare({ program: { builtin: 'causal-lm' }, parameters, sharding: 'Full', env: xla }, 4);
+    await resizeAndCompare({ program: { builtin: 'causal-lm' }, parameters, sharding: 'Full', env: xla }, 4, 4);
   });
 });

@@ -35,11 +35,14 @@ describe('sharded workers @native', function () {
     return await weightsIn(rig);
   }
 
-  it('end with the weights of unsharded workers, with two ranks per worker and then at another world size', async () => {
-    const expected = await train('None', 'None');
-    assert.deepEqual(await train('Full', 'Optimizer'), expected);
-    assert.deepEqual(await train('Hybrid', 'Optimizer'), expected);
-  });
+  for (const [sharding, tag] of [
+    ['Hybrid', ''],
+    ['Full', ' @long'],
+  ] as const) {
+    it(`end with the weights of unsharded workers, with two ranks per worker and then at another world size: ${sharding}${tag}`, async () => {
+      assert.deepEqual(await train(sharding, 'Optimizer'), await train('None', 'None'));
+    });
+  }
 
   it('agree on timed checkpoints although no tensor can be sharded', async () => {
     const job = { program: programNamed('constrained'), parameters: { batchMs: 100 }, worldSize: 2, steps: 30, env };

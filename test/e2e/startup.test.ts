@@ -33,7 +33,7 @@ describe('the startup of a fine-tuning job @e2e', function () {
     for (const phase of ['starting', 'planning', 'connecting', 'validating', 'firstStep'])
       assert.ok(timeToFirstStep[phase]! > 0, JSON.stringify(timeToFirstStep));
 
-    const second = await complete(rig, { ...job, steps: 3, attempt: 2 });
+    const second = await complete(rig, { ...job, worldSize: 1, steps: 3, attempt: 2 });
     const { report } = (await second.workers[0]!.ended).termination!;
     assert.match(report!.resumedFrom!, /^the checkpoint of step 2 \(.*step-2\.safetensors\)$/);
   });

@@ -72,7 +72,7 @@ describe('what a run tells its user @e2e', function () {
   it('is the last output of the worker that failed, although only that of rank 0 is followed', async () => {
     const printLines = "Array.from({ length: 50 }, (_, at) => console.log('line', at))";
     edit('startSample }) {', `startSample }) { if (rank === 1) throw new Error(String(${printLines}.length));`);
-    const { status, out } = await run(['run', 'job.yaml']);
+    const { status, out } = await run(['run', 'job.yaml', '--set', 'failurePolicy.maxRestarts=0']);
     assert.equal(status, 1);
     assert.match(out, /^The last output of \S+-w1-a\d+ .*:\n( {2}line \d+\n)+ {2}line 49$/m);
   });

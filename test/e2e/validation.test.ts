@@ -28,11 +28,14 @@ describe('a run with validation data @e2e', function () {
     return { all, output };
   };
   const file = (name: string) => path.join(rig.directory, 'checkpoints', name);
+  /** The weights digest of a run without faults, once a test has made one. */
+  let undisturbed: string | undefined;
 
   it('stops early at the same step on all ranks, keeps the best model, and stays finished', async () => {
     const { output } = await codes(start(), [0, 0]);
     assert.match(output, /stopped early after step 20: loss on validation samples has not improved since step 5/);
     const reports = rig.reports(2);
+    undisturbed = reports[0]?.weightsDigest;
     assert.deepEqual(
       reports.map(({ steps }) => steps),
       [20, 20],
@@ -52,8 +55,10 @@ describe('a run with validation data @e2e', function () {
   });
 
   it('stops at the same step with the same weights after a kill and resume', async () => {
-    await codes(start(), [0, 0]);
-    const [undisturbed] = rig.reports(2);
+    if (undisturbed === undefined) {
+      await codes(start(), [0, 0]);
+      undisturbed = rig.reports(2)[0]?.weightsDigest;
+    }
     const workers = start({ jobUid: 'uid-2', parameters: { hangsAfter: 19 } });
     await workers[0]?.waitForOutput(/wrote \S*step-10/);
     workers[1]?.signal('SIGKILL');
@@ -61,7 +66,7 @@ describe('a run with validation data @e2e', function () {
     const { output } = await codes(start({ jobUid: 'uid-2', attempt: 2 }), [0, 0]);
     assert.match(output, /resuming from the checkpoint of step 10/);
     const [resumed] = rig.reports(2);
-    assert.deepEqual([resumed?.steps, resumed?.weightsDigest], [20, undisturbed?.weightsDigest]);
+    assert.deepEqual([resumed?.steps, resumed?.weightsDigest], [20, undisturbed]);
     const best = decodeLayout(readFileSync(file('uid-2/1/best.safetensors')));
     assert.ok(best.ok && best.value.step === 5, JSON.stringify(best));
   });

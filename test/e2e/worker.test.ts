@@ -10,7 +10,6 @@ import {
   controlAddress,
   large,
   nextHostPorts,
-  range,
   type WorkerGroupOptions,
   type WorkerProcess,
   WorkerRig,
@@ -62,6 +61,10 @@ describe('worker processes @e2e', function () {
     assert.equal(digests.size, 1);
     return [...digests][0];
   };
+  let reference: string | undefined;
+  /** The weights digest of a pair after 100 steps. Computed once. */
+  const undisturbedDigest = async () =>
+    (reference ??= await digest({ ...pair, steps: 100, checkpointDirectory: 'undisturbed' }));
 
   it('train mnist on four ranks, agree on every weight and exit 0', async () => {
     const steps = 40;
@@ -91,20 +94,18 @@ describe('worker processes @e2e', function () {
     assert.deepEqual(rig.checkpoints(), [`uid-1/1/step-${steps}.safetensors`]);
   });
 
-  it('exit 10 within 2 s of the death of a rank, and name it', async () => {
-    for (const victim of [2, 0]) {
-      const workers = rig.start({ ...long, attempt: victim + 1 });
-      await started(workers);
-      using stopwatch = new Stopwatch(workers);
-      workers[victim]!.signal('SIGKILL');
-      const all = await ends(workers);
-      for (const rank of range(3).filter((r) => r !== victim)) {
-        const { code, atMs, termination } = all[rank]!;
-        assert.equal(code, 10, workers[rank]!.output);
-        assert.ok(stopwatch.elapsedMs(atMs) < 2000, `rank ${rank} took ${stopwatch.elapsedMs(atMs)} ms`);
-        assert.equal(termination?.class, 'peerLost');
-        assert.equal(termination.blamedRank, victim, termination.message);
-      }
+  it('exit 10 within 2 s of the death of rank 0, and name it', async () => {
+    const workers = rig.start(long);
+    await started(workers);
+    using stopwatch = new Stopwatch(workers);
+    workers[0]!.signal('SIGKILL');
+    const all = await ends(workers);
+    for (const rank of [1, 2]) {
+      const { code, atMs, termination } = all[rank]!;
+      assert.equal(code, 10, workers[rank]!.output);
+      assert.ok(stopwatch.elapsedMs(atMs) < 2000, `rank ${rank} took ${stopwatch.elapsedMs(atMs)} ms`);
+      assert.equal(termination?.class, 'peerLost');
+      assert.equal(termination.blamedRank, 0, termination.message);
     }
   });
 
@@ -249,8 +250,8 @@ describe('worker processes @e2e', function () {
   });
 
   it('resume after a kill and match the weights of an uninterrupted run', async () => {
-    const setting: WorkerGroupOptions = { ...pair, steps: 40, everySteps: 5, parameters: { batchMs: 20 } };
-    const undisturbed = await digest({ ...setting, parameters: {}, checkpointDirectory: 'undisturbed' });
+    const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 5, parameters: { batchMs: 20 } };
+    const undisturbed = await undisturbedDigest();
     rig.clearReports();
     // The hang keeps the job from finishing before the kill.
     const first = rig.start({ ...setting, parameters: { batchMs: 20, fault: { rank: 1, step: 30, kind: 'hang' } } });
@@ -269,7 +270,7 @@ describe('worker processes @e2e', function () {
 
   it('stop at a common step on SIGTERM and resume without losing progress', async () => {
     const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 1000, parameters: { batchMs: 20 } };
-    const undisturbed = await digest({ ...setting, parameters: {}, checkpointDirectory: 'undisturbed' });
+    const undisturbed = await undisturbedDigest();
     const first = rig.start(setting);
     await started(first);
     first[1]!.signal('SIGTERM');

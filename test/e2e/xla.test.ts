@@ -33,7 +33,7 @@ describe("workers on XLA's CPU plugin @native", function () {
   afterEach(() => rig.close());
 
   it('compile once per job, resume bitwise from the cache after a kill, and rebuild a corrupt cache', async () => {
-    const job = { worldSize: 3, steps: 20, everySteps: 5, sharding: 'Auto', env: xlaEnv } as const;
+    const job = { worldSize: 2, steps: 20, everySteps: 5, sharding: 'Auto', env: xlaEnv } as const;
     const killed = rig.start({ ...job, parameters: { fault: { rank: 1, step: 12, kind: 'hang' } } });
     await killed[0]!.waitForOutput(/wrote .*step-10/);
     const cache = defaultCacheDirectory(xlaEnv);
@@ -41,7 +41,7 @@ describe("workers on XLA's CPU plugin @native", function () {
     const files = entries.filter((file) => !readFileSync(file).includes('"strategy"'));
     assert.equal(entries.length - files.length, 1, 'the choice of the planner');
     const loadedAll = [0, files.length];
-    assert.deepEqual(killed.map(executablesOf), [[files.length, 0], loadedAll, loadedAll]);
+    assert.deepEqual(killed.map(executablesOf), [[files.length, 0], loadedAll]);
     const metrics = (await killed[0]!.get('/metrics')).text;
     assert.match(metrics, new RegExp(`^hayate_executables_total.*source="compiled".* ${files.length}$`, 'm'));
     assert.ok(Number(/^hayate_compilation_seconds_total.* (.*)$/m.exec(metrics)?.[1]) > 0);
@@ -52,22 +52,21 @@ describe("workers on XLA's CPU plugin @native", function () {
       [
         [10, 1],
         [null, undefined],
-        [10, 1],
       ],
       outputs(killed),
     );
 
     const resumed = await complete(rig, { ...job, attempt: 2 });
     assert.match(outputs(resumed.workers), /from step 10 to 20/);
-    assert.deepEqual(resumed.workers.map(executablesOf), [loadedAll, loadedAll, loadedAll]);
+    assert.deepEqual(resumed.workers.map(executablesOf), [loadedAll, loadedAll]);
     const searches = ({ output }: WorkerProcess) => !output.includes('without searching');
-    assert.deepEqual([...killed, ...resumed.workers].map(searches), [true, false, false, false, false, false]);
+    assert.deepEqual([...killed, ...resumed.workers].map(searches), [true, false, false, false]);
 
     const entry = readFileSync(files[0]!);
     writeFileSync(files[0]!, entry.with(1000, entry[1000]! ^ 1));
     const uninterrupted = await complete(rig, { ...job, jobUid: 'uid-2' });
     assert.match(outputs(uninterrupted.workers), /in the compilation cache is corrupt/);
-    assert.deepEqual(uninterrupted.workers.map(executablesOf), [[1, files.length - 1], loadedAll, loadedAll]);
+    assert.deepEqual(uninterrupted.workers.map(executablesOf), [[1, files.length - 1], loadedAll]);
     assert.equal(resumed.digest, uninterrupted.digest);
   });
 

@@ -8,6 +8,9 @@ import { WorkerRig } from '../e2e/worker-group.ts';
 const kills = Number(process.env['KILLS'] ?? 10);
 const seed = Number(process.env['SEED'] ?? 1);
 
+/** The other groups are `@long`. With the default seed, they only repeat the signals and moments of these. */
+const killsInCi = 5;
+
 const heartbeatTimeoutSeconds = 2;
 
 /** Exit deadline for survivors, excluding CPU contention. Detecting a stopped rank adds the heartbeat timeout. */
@@ -38,12 +41,13 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
   });
   afterEach(() => rig.close());
 
-  for (const sample of fc.sample(fault, { seed, numRuns: kills, unbiased: true })) {
+  for (const [index, sample] of fc.sample(fault, { seed, numRuns: kills, unbiased: true }).entries()) {
     const { signal, worldSize, moment } = sample;
     const victim = sample.victim % worldSize;
     const { line, maxMs } = moments[moment];
     const delayMs = Math.round((sample.percent * maxMs) / 100);
-    it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms`, async () => {
+    const tag = index < killsInCi ? '' : ' @long';
+    it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms${tag}`, async () => {
       const workers = rig.start({ worldSize, steps, everySteps: 5, heartbeatTimeoutSeconds, parameters: { batchMs } });
       await Promise.all(workers.map((worker) => worker.waitForOutput(moments.connecting.line)));
       await workers[0]!.waitForOutput(line);

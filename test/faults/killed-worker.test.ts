@@ -12,6 +12,24 @@ import {
   waitForJob,
   workerPids,
 } from '../e2e/local-cluster.ts';
+import { program } from './jobs.ts';
+
+/** Overrides of the spec of the MNIST job. */
+type Spec = Record<string, unknown>;
+
+interface Trial {
+  kills: number;
+  ranks: number;
+  spec: Spec;
+  /** The spec of the reference run. */
+  undisturbed: Spec;
+}
+
+/** `batchMs` makes the job last until it is killed, and does not affect its weights. */
+const small = (batchMs: number): Spec => ({
+  workers: { replicas: 3 },
+  training: { program, parameters: { batchMs }, globalBatchSize: 12, steps: 120 },
+});
 
 describe('a worker killed at a random moment @e2e', function () {
   this.timeout(900_000);
@@ -21,17 +39,19 @@ describe('a worker killed at a random moment @e2e', function () {
   });
   afterEach(() => cluster.remove());
 
-  it('does not change the final weights, over 6 kills', () => survives(6));
-  it('does not change the final weights, over 20 kills @long', () => survives(20));
+  it('does not change the final weights, over 4 kills', () =>
+    survives({ kills: 4, ranks: 3, spec: small(100), undisturbed: small(0) }));
+  it('does not change the final weights, over 20 kills @long', () =>
+    survives({ kills: 20, ranks: 4, spec: {}, undisturbed: {} }));
 
-  async function survives(kills: number): Promise<void> {
-    await createJob(cluster, mnistJob('undisturbed'));
+  async function survives({ kills, ranks, spec, undisturbed }: Trial): Promise<void> {
+    await createJob(cluster, mnistJob('undisturbed', undisturbed));
     await waitForJob(cluster, 'undisturbed', isFinished, 120_000);
     const expected = digests(cluster, 'undisturbed');
     assert.equal(new Set(expected).size, 1);
-    assert.equal(expected.length, 4);
+    assert.equal(expected.length, ranks);
 
-    await createJob(cluster, mnistJob('disturbed'));
+    await createJob(cluster, mnistJob('disturbed', spec));
     const moments: string[] = [];
     for (let done = 0; done < kills; ) {
       // Spreads kills uniformly over startup and training, with enough time for attempts to make progress.
@@ -41,7 +61,7 @@ describe('a worker killed at a random moment @e2e', function () {
       if (job.status?.phase === 'Succeeded') {
         // The job finished between two kills, so start it over.
         assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
-        await restartJob(cluster);
+        await restartJob(cluster, spec);
         continue;
       }
       const pids = workerPids(cluster.directory);
@@ -64,8 +84,8 @@ describe('a worker killed at a random moment @e2e', function () {
   }
 });
 
-async function restartJob(cluster: Awaited<ReturnType<typeof freshCluster>>): Promise<void> {
+async function restartJob(cluster: Awaited<ReturnType<typeof freshCluster>>, spec: Spec): Promise<void> {
   const job = await jobOf(cluster, 'disturbed');
   await cluster.client.delete(jobs, 'default', 'disturbed', { uid: job.metadata.uid });
-  await createJob(cluster, mnistJob('disturbed'));
+  await createJob(cluster, mnistJob('disturbed', spec));
 }

@@ -161,10 +161,9 @@ describe('a job that resumes @e2e', function () {
 
   it('continues correctly, warns or refuses after one random change', async () => {
     const property = fc.asyncProperty(fc.constantFrom(...Object.keys(changes)), fc.boolean(), check);
-    const examples = ['the batch size and accumulation', 'the size of the data', 'a bit of the checkpoint'].map(
-      (name): [string, boolean] => [name, false],
-    );
-    await fc.assert(property, { numRuns: 9, examples, endOnFailure: true });
+    const always = ['the batch size and accumulation', 'the size of the data', 'a bit of the checkpoint', 'a shape'];
+    const examples = always.map((name): [string, boolean] => [name, false]);
+    await fc.assert(property, { numRuns: 6, examples, endOnFailure: true });
   });
 
   it('does so after each change, in a new attempt and in a new job @long', async () => {

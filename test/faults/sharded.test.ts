@@ -53,7 +53,7 @@ describe('a job that is sharded in two levels, with accumulation', function () {
     (workers) =>
       process.kill(rankPids(workers[rank >> 1]!)[rank % 2]!, 'SIGKILL');
 
-  it('resumes to the same weights after a rank is killed @native', () => assertResumes(hybrid, [kill(3)]));
+  it('resumes to the same weights after a rank is killed @long', () => assertResumes(hybrid, [kill(3)]));
 
   it('resumes to the same weights with Int4 and bfloat16 arithmetic @native', () =>
     assertResumes({ ...hybrid, quantization: 'Int4', precision: 'BFloat16' }, [kill(3)]));

@@ -16,7 +16,7 @@ describe('training.maxSkippedSteps', function () {
   afterEach(() => rig.close());
 
   for (const [tag, fault, options] of [
-    ['@e2e', 'nan', { algorithm: 'TwoShot', env: { HAYATE_ENGINE: 'wasm' } }],
+    ['@long', 'nan', { algorithm: 'TwoShot', env: { HAYATE_ENGINE: 'wasm' } }],
     ['@native', 'infiniteLoss', { env: { XDG_CACHE_HOME, HAYATE_ENGINE: 'xla' } }],
   ] satisfies [string, string, WorkerGroupOptions][]) {
     it(`skips a window on all ranks if one has a non-finite batch, and resumes exactly: ${fault} ${tag}`, async () => {

@@ -29,12 +29,14 @@ describe('all-reduce with a faulty rank @integration', function () {
     await Promise.all(ranks.splice(0).map((rank) => rank.kill()));
   });
 
-  for (const [fault, signal] of [
-    ['killed', 'SIGKILL'],
-    ['stopped', 'SIGSTOP'],
+  for (const [fault, signal, rounds, tag] of [
+    ['killed', 'SIGKILL', 3, ''],
+    ['stopped', 'SIGSTOP', 3, ''],
+    ['killed', 'SIGKILL', 5, ' @long'],
+    ['stopped', 'SIGSTOP', 5, ' @long'],
   ] as const)
-    it(`names a rank that is ${fault} at any time, and lets the others exit`, async () => {
-      for (let round = 0; round < 5; round++) {
+    it(`names a rank that is ${fault} at any time, and lets the others exit${tag}`, async () => {
+      for (let round = 0; round < rounds; round++) {
         ranks = await startRanks({ worldSize: 3, channels: 1, timeoutMs: 1000 });
         for (const rank of ranks) rank.send({ kind: 'steps', plan: planOf(3), steps: 1_000_000 });
         const faulty = round % 3;

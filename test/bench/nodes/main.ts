@@ -15,6 +15,8 @@ const options = {
   ...xlaGpuOptions,
   /** NODESxRANKS:RATIO, where RATIO is the time of a float32 ring all-reduce over that of Hayate's micro-batch. */
   cases: { type: 'string', default: '4x1:1' },
+  /** The rate of the links in Gbit/s, instead of that from RATIO. Hayate's time alone is then not measured. */
+  gigabits: { type: 'string', default: '' },
   /** Further runs of Hayate: fifo, or a value of memory.sharding. */
   variants: { type: 'string', default: '' },
   sharding: { type: 'string', default: 'Auto' },
@@ -45,6 +47,7 @@ export async function run(argv: string[]): Promise<void> {
     model: model.name,
     training: { ...engineSettings(values), source: model.source, rawParameters, parameters, batchSize, seed },
     cases: values.cases.split(',').map(parseCase),
+    bitsPerSecond: values.gigabits === '' ? undefined : 1e9 * integerOption('gigabits', values.gigabits, 1, 100),
     variants: listOption('variants', values.variants, ['fifo', ...shardingKinds]),
     sharding: listOption('sharding', values.sharding, ['Auto', ...shardingKinds])[0] ?? 'Auto',
     gradients: listOption('gradients', values.gradients, ['float32', 'bfloat16'])[0] ?? 'float32',
@@ -92,7 +95,8 @@ function describe({ nodes, ranksPerNode, bitsPerSecond, hayate, pytorch, timeRat
     `${nodes} × ${ranksPerNode} ranks, ${(bitsPerSecond / 1e9).toPrecision(3)} Gbit/s; times per update`,
     ...hayate.map(
       ({ variant, sharding, seconds, computeSeconds, predictedSeconds, bytesPerWeight }) =>
-        `  Hayate, ${variant} (${sharding}): ${ms(seconds)}, predicted ${ms(predictedSeconds)}, alone ${ms(computeSeconds)}; ` +
+        `  Hayate, ${variant} (${sharding}): ${ms(seconds)}, predicted ${ms(predictedSeconds)}` +
+        `${computeSeconds > 0 ? `, alone ${ms(computeSeconds)}` : ''}; ` +
         `a node sends ${bytesPerWeight.toFixed(2)} bytes per weight`,
     ),
     ...(hayate.length > 1 && hayate[0]!.variant === 'Auto'

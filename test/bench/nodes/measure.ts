@@ -24,6 +24,8 @@ export interface Settings {
     'device' | 'precision' | 'source' | 'rawParameters' | 'parameters' | 'batchSize' | 'seed'
   >;
   cases: readonly Case[];
+  /** Overrides the ratios of the cases. */
+  bitsPerSecond: number | undefined;
   variants: readonly ('fifo' | ShardingKind)[];
   sharding: ShardingKind | 'Auto';
   gradients: 'float32' | 'bfloat16';
@@ -74,11 +76,13 @@ const options: DistributedOptions = {
 process.send!(await (options.isGpuShared ? onSharedGpu(worldSize, process.env, measure) : measure(process.env)));
 
 async function measure(env: NodeJS.ProcessEnv): Promise<Result[]> {
-  const independent = await trainIndependent(options, worldSize, env);
-  const computeSeconds = Math.max(...independent.map((each) => summarizeRanks(each, options).windowSeconds));
+  const independent = settings.bitsPerSecond === undefined ? await trainIndependent(options, worldSize, env) : [];
+  const computeSeconds = Math.max(0, ...independent.map((each) => summarizeRanks(each, options).windowSeconds));
   const results: Result[] = [];
   for (const each of cases) {
-    const bitsPerSecond = (8 * busBytes(4 * independent[0]!.parameters, worldSize)) / (each.ratio * computeSeconds);
+    const bitsPerSecond =
+      settings.bitsPerSecond ??
+      (8 * busBytes(4 * independent[0]!.parameters, worldSize)) / (each.ratio * computeSeconds);
     shapeLinks(each.nodes, { bitsPerSecond });
     const result: Result = { ...each, bitsPerSecond, hayate: [], pytorch: [] };
     for (const variant of [settings.sharding, ...settings.variants]) {

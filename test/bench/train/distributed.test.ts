@@ -20,7 +20,7 @@ async function bench(...args: string[]): Promise<Result> {
   return results[0] as Result;
 }
 
-describe('bench train --world-size @e2e', function () {
+describe('bench train --world-size @long', function () {
   this.timeout(120_000);
   const twoRanks = ['--world-size', '2', '--batch', '16', '--warm-up', '2', '--steps', '3'];
   let result: Result;

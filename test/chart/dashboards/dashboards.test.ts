@@ -7,6 +7,7 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { createJob, isFinished, mnistJob, rankOf, waitForJob, workerPids } from '../../e2e/local-cluster.ts';
+import { programNamed } from '../../e2e/outcomes.ts';
 import { type Dashboard, dashboards, interpolate, type Selection } from './expressions.ts';
 import { type MonitoredCluster, startMonitoredCluster } from './monitored-cluster.ts';
 import { emptyPanels, runQuery } from './panels.ts';
@@ -106,13 +107,14 @@ describe('dashboards and alerts over a real run @e2e', function () {
     directory = await mkdtemp(path.join(tmpdir(), 'hayate-dashboards-'));
     monitored = await startMonitoredCluster(program, directory, [rules]);
     const { cluster } = monitored;
-    const spec = (steps: number) => ({
+    const spec = (name: string, steps: number, batchMs: number) => ({
       workers: { replicas: 2 },
-      training: { program: { builtin: 'mnist' }, globalBatchSize: 64, steps },
+      training: { program: programNamed(name), parameters: { batchMs }, globalBatchSize: 8, steps },
     });
-    await createJob(cluster, mnistJob('well', spec(1000)));
+    // This job has validation data, lasts for several scrapes, and ends before it would stop early.
+    await createJob(cluster, mnistJob('well', spec('overfitting', 15, 1500)));
     await waitForJob(cluster, 'well', isFinished, 480_000);
-    await createJob(cluster, mnistJob('unlucky', spec(1_000_000)));
+    await createJob(cluster, mnistJob('unlucky', spec('small', 1_000_000, 100)));
     for (let restarts = 0; restarts < 3; restarts += 1) {
       await waitForJob(cluster, 'unlucky', ({ status }) => status?.phase === 'Running', 240_000);
       const victim = workerPids(directory).find((pid) => rankOf(pid) === 1);

@@ -3,6 +3,7 @@ import { chart } from '../../chart/helm.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
 import {
   apply,
+  applySmallProgram,
   client,
   dist,
   install,
@@ -11,6 +12,7 @@ import {
   operatorNamespace,
   restrictedNamespace,
   run,
+  smallProgram,
 } from '../kubernetes.ts';
 
 describe('A Helm installation', () => {
@@ -24,7 +26,8 @@ describe('A Helm installation', () => {
   });
 
   it('can be upgraded, uninstalled and reinstalled from install.yaml without affecting a running job', async () => {
-    const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1_000_000 };
+    await applySmallProgram();
+    const training = { program: smallProgram, parameters: { batchMs: 200 }, globalBatchSize: 8, steps: 1_000_000 };
     await createJob({ client }, mnistJob('untouched', { workers: { replicas: 2 }, training }));
     const { progress: before } = await jobUntil('untouched', ({ progress }) => (progress?.step ?? 0) > 0);
     const pods = () =>

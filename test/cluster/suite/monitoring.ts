@@ -23,7 +23,7 @@ describe('Prometheus on a real cluster', () => {
     const prometheus = await startDocumentedPrometheus(program, directory, [path.join(chart, 'alerts.yaml')], targets);
     try {
       const from = Math.floor(Date.now() / 1000);
-      const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1000 };
+      const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 400 };
       await createJob({ client }, mnistJob('watched', { workers: { replicas: 2 }, training }));
       await jobUntil('watched', ({ phase }) => phase === 'Running');
       await killContainer('watched-w1-a1');

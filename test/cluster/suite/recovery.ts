@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
 import {
-  apply,
+  applySmallProgram,
   client,
   jobUntil,
   killContainer,
@@ -15,10 +15,10 @@ import {
   onNode,
   operatorNamespace,
   run,
+  smallProgram,
   waitForSuccess,
 } from '../kubernetes.ts';
 
-const programs = path.resolve(import.meta.dirname, '../../e2e/programs');
 /** About 20 s of training, which leaves time to inject each fault on any machine. */
 const steps = 200;
 const parameters = { batchMs: 100 };
@@ -27,10 +27,9 @@ describe('A job with persistent checkpoints', () => {
   let undisturbed: string | undefined;
 
   const start = (name: string): Promise<void> => {
-    const program = { configMap: { name: 'programs' }, module: 'small.ts' };
     const spec = {
       workers: { replicas: 2 },
-      training: { program, parameters, globalBatchSize: 8, steps },
+      training: { program: smallProgram, parameters, globalBatchSize: 8, steps },
       checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints' },
     };
     return createJob({ client }, mnistJob(name, spec));
@@ -61,16 +60,8 @@ describe('A job with persistent checkpoints', () => {
     assert.deepEqual(others, []);
   };
 
-  const applyPrograms = () =>
-    apply({
-      apiVersion: 'v1',
-      kind: 'ConfigMap',
-      metadata: { name: 'programs', namespace: 'default' },
-      data: { 'small.ts': readFileSync(path.join(programs, 'small.ts'), 'utf8') },
-    });
-
   before(async () => {
-    await applyPrograms();
+    await applySmallProgram();
     await start('undisturbed');
     undisturbed = (await waitForSuccess('undisturbed')).progress?.weightsDigest;
     assert.ok(undisturbed);
@@ -97,7 +88,7 @@ describe('A job with persistent checkpoints', () => {
     try {
       await assertExports('undisturbed');
     } finally {
-      await applyPrograms();
+      await applySmallProgram();
     }
 
     await kubectl('create', 'quota', 'no-pods', '--hard=pods=0');

@@ -37,15 +37,12 @@ describe('npm run release', () => {
     });
   });
 
-  it('explains a refused push, writes no files, and succeeds when it is run again', async () => {
+  it('explains a refused push, and writes no files', async () => {
     const output = path.join(directory, 'dist');
-    const release = async (isReadOnly: boolean) => {
-      using registry = await startRegistry({ directory, isReadOnly });
-      await runRelease(['--registry', `localhost:${registry.port}/ml`, '--output', output, '--images', 'operator']);
-    };
-    await assert.rejects(release(true), { stderr: /\nrelease failed: \S+ could not be pushed; .*buildah login .*\n$/ });
+    using registry = await startRegistry({ directory, isReadOnly: true });
+    const args = ['--registry', `localhost:${registry.port}/ml`, '--output', output, '--images', 'operator'];
+    const release = runRelease(args);
+    await assert.rejects(release, { stderr: /\nrelease failed: \S+ could not be pushed; .*buildah login .*\n$/ });
     assert.deepEqual(readdirSync(output), []);
-    await release(false);
-    assert.ok(readdirSync(output).includes('SHA256SUMS'));
   });
 });

@@ -21,7 +21,10 @@ function onTestNode(file: string, endpoint: string): object {
     volumeMounts: [{ name: 'data', mountPath: '/data' }],
   };
   job.spec.workers.template.spec = { containers: [worker], volumes: [{ name: 'data', configMap: { name: 'chats' } }] };
-  if (published === undefined && file === 'chat.yaml') job.spec.training.parameters.prompts = [];
+  if (published === undefined && file === 'chat.yaml') {
+    job.spec.training.parameters.prompts = [];
+    job.spec.workers.replicas = 1;
+  }
   return job;
 }
 

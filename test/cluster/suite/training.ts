@@ -16,7 +16,9 @@ describe('A job on a real cluster', () => {
     const { metadata, spec, ...rest } = read('mnist.yaml');
     const worker = { ...spec.workers.template?.spec?.containers?.[0], env: [{ name: 'PJRT_NPROC', value: '1' }] };
     const workers = { ...spec.workers, template: { spec: { containers: [worker] } } };
-    const job = { ...rest, metadata: { ...metadata, namespace: 'default' }, spec: { ...spec, workers } };
+    // The accuracy is 95 % by then, and any difference would have reached the weights.
+    const training = { ...spec.training, steps: 50 };
+    const job = { ...rest, metadata: { ...metadata, namespace: 'default' }, spec: { ...spec, workers, training } };
     await apply(job);
     const { progress } = await waitForSuccess('mnist');
     const accuracy = progress?.validation?.metrics['accuracy'];

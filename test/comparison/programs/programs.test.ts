@@ -11,13 +11,15 @@ const here = import.meta.dirname;
 const programs = globSync('**/*.ts', { cwd: here }).filter(
   (file) => !/^(samples|reference-losses|.*\.test)\.ts$/.test(file),
 );
+/** XLA compiles each program, and each-layer.test.ts covers the layers of the others. */
+const quickOnXla = /^kinds|attention|vae|transfer-cnn|mnist-core/;
 const steps = 40;
 const [batchSize, seed] = [16, 1];
 
 for (const engine of testEngines) {
   describe(`typical user programs on the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
     for (const file of programs.toSorted()) {
-      it(`learn: ${file}`, async () => {
+      it(`learn: ${file}${engine === 'xla' && !quickOnXla.test(file) ? ' @long' : ''}`, async () => {
         const program = await loadProgram({ module: file }, here);
         const training = await build(engine, program);
         const { losses, warnings } = await train(training, steps);

@@ -69,7 +69,7 @@ describe('stages of a tiny model @e2e', function () {
     const sft = await run('chat.yaml', ...short, '.prompts=[]', '.addedTokens=[captain]');
     const files = filesOfChat();
 
-    const dpo = await run('chat-dpo.yaml', '.learningRate=0.01');
+    const dpo = await run('chat-dpo.yaml', '.learningRate=0.01', 'workers.replicas=1');
     assertClose(dpo.first.loss, Math.LN2);
     assert.ok(dpo.last.rewardMargin > 0);
     const adapter = JSON.parse(read(`${checkpoints}/models/default/chat-dpo/adapter_config.json`));
