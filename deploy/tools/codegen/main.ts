@@ -54,7 +54,8 @@ function protocols(): (readonly [string, string])[] {
 function kernel(file: string, variable: string, flags: string): readonly [string, string] {
   const { dir, name, base } = path.parse(file);
   using work = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-generate-'));
-  copyFileSync(path.join(root, file), path.join(work.path, `${name}.ts`));
+  for (const source of globSync(path.join(root, dir, '*.as')))
+    copyFileSync(source, path.join(work.path, `${path.parse(source).name}.ts`));
   // The compiler runs as a command. Importing it would add its global declarations to the whole project, in which
   // `Array.prototype.at` never returns undefined.
   const options = `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' ');

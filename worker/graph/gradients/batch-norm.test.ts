@@ -214,7 +214,7 @@ async function stockStep(start: Record<string, Float32Array>, feeds: Record<stri
   await tf.setBackend('cpu');
   const model = await normalized.model(tf, {});
   const weights = model.weights as unknown as { originalName: string; val: ReturnType<Tf['variable']> }[];
-  const named = Object.fromEntries(weights.map(({ originalName, val }) => [originalName.split('/').at(-1), val]));
+  const named = Object.fromEntries(weights.map(({ originalName, val }) => [originalName.split('/').at(-1)!, val]));
   for (const [name, values] of Object.entries(start)) named[name]!.assign(tf.tensor(values));
   const shape = [batchSize, 3, 2, 5];
   const { value, grads } = tf.variableGrads(() => {
