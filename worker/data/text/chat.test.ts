@@ -214,7 +214,8 @@ describe('Chats and completions', () => {
   it('count the length of a text or a list as work, however an operation reaches it @integration', () => {
     const start = "{% set s = 'a' * 9000000 %}{% set t = 'a' * 9000000 %}{% set l = range(99999) %}";
     const onTexts = ['s.upper()', 's | lower', "'b' in s", '[s] == [t]', "'a'.startswith(s)", 's is upper'];
-    for (const operation of [...onTexts, "[s] | map('upper')", '[s] | unique', 'l + []', '{s: 1}[t]']) {
+    const onContainers = ["[s] | map('upper')", '[s] | unique', 'l + []', '{s: 1}[t]', "[s] ~ ''", '[s] | tojson'];
+    for (const operation of [...onTexts, ...onContainers]) {
       const render = compileJinja(`${start}{% for i in range(9999) %}{% set x = ${operation} %}{% endfor %}`);
       assert.throws(() => render({}), /more than 10000000 steps/, operation);
     }

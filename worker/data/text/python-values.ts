@@ -199,7 +199,7 @@ const escapes: Record<string, string> = { '\\': '\\\\', '\n': '\\n', '\r': '\\r'
 const jsonEscapes: Record<string, string> = { ...escapes, '"': '\\"', '\b': '\\b', '\f': '\\f' };
 
 function quoted(text: string): string {
-  const escaped = text.replaceAll(/\\|(?! )[\p{C}\p{Z}]/gu, (character) => {
+  const escaped = scanned(text).replaceAll(/\\|(?! )[\p{C}\p{Z}]/gu, (character) => {
     if (character.length > 1) return `\\U${hex(character, 8)}`;
     return escapes[character] ?? (character > '\xff' ? `\\u${hex(character, 4)}` : `\\x${hex(character, 2)}`);
   });
@@ -220,7 +220,7 @@ export function toJson(root: unknown, { ensureAscii, indent, separators, sortKey
   const special = ensureAscii ? /["\\]|[^ -~]/g : /["\\]|[^ -\uffff]/g;
   const dump = (value: unknown, lineStart: string): string => {
     if (typeof value === 'string')
-      return `"${value.replace(special, (each) => jsonEscapes[each] ?? `\\u${hex(each, 4)}`)}"`;
+      return `"${scanned(value).replace(special, (each) => jsonEscapes[each] ?? `\\u${hex(each, 4)}`)}"`;
     if (value === null || typeof value === 'boolean') return String(value);
     if (isNumber(value)) return repr(value).replace('inf', 'Infinity').replace('nan', 'NaN');
     const inner = lineStart + (indent ?? '');
