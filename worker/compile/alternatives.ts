@@ -18,7 +18,7 @@ import { stepWork } from './step-work.ts';
 
 /**
  * About the smallest world size at which a plan meets the budget, with the same batch per rank and whole pods.
- * Undefined if there is none.
+ * Undefined if there is none. The job must have a budget.
  */
 export async function fewestRanks(planner: Planner): Promise<number | undefined> {
   const { request, target, machine, search, traces } = planner;
@@ -33,8 +33,11 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const sharded =
     smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
   const peakAt = async (worldSize: number) => {
-    const { estimator } = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
-    return (await estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded))!.deviceBytes;
+    const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
+    const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
+    // What the communicators of more ranks take from the budget counts towards the peak.
+    const lostBytes = budgetBytes - other.machine.deviceBytes;
+    return estimate!.deviceBytes + lostBytes;
   };
   return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
 }
@@ -72,7 +75,7 @@ export interface FewerPods {
 
 /** The fastest way to run the job on fewer pods, if that is faster than `chosen`. */
 export async function fewerPods(planner: Planner, chosen: Candidate): Promise<FewerPods | undefined> {
-  const { worldSize, ranksPerPod, deviceBytes } = planner.machine;
+  const { worldSize, ranksPerPod } = planner.machine;
   const { gradientAccumulationSteps: steps = 1 } = planner.traces.optimizer;
   let best: FewerPods | undefined;
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
@@ -88,7 +91,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
     });
     const fastest = await other.search.choose(Infinity);
     if (updateSeconds(fastest) > secondsToBeat) continue;
-    const candidate = await other.search.choose(deviceBytes);
+    const candidate = await other.search.choose(other.machine.deviceBytes);
     if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
       best = {
         pods,

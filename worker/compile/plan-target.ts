@@ -40,6 +40,8 @@ export function targetOf(engine: Engine): PlanTarget {
 export interface MemoryOptions {
   /** The limit for the predicted peak of a rank. By default there is none. */
   budgetBytes?: number | undefined;
+  /** The budget that the job would have on other ranks, whose communicators take more or less of a GPU. */
+  budgetBytesOn?: (ranks: Ranks) => number;
   /** `memory.budget`, which may exceed what the GPU allows. */
   requestedBudgetBytes?: number | undefined;
   /**
@@ -72,7 +74,8 @@ export function memoryOptionsOf(
 ): MemoryOptions {
   const requestedBytes = parseQuantity(budget);
   if (memory === undefined) return { budgetBytes: requestedBytes };
-  const budgetBytes = Math.min(capacityOf(memory, ranks), requestedBytes ?? defaultBudgetOf(memory, ranks));
+  const budgetBytesOn = (on: Ranks) => Math.min(capacityOf(memory, on), requestedBytes ?? defaultBudgetOf(memory, on));
+  const budgetBytes = budgetBytesOn(ranks);
   const reservePool = (peakBytes: number) => {
     const freeBytes = pool?.freeBytes();
     // A budget that the user has set is all available to the plan, even if its estimate is too low.
@@ -89,7 +92,7 @@ export function memoryOptionsOf(
         `${formatBytes(executablesBytes + communicatorsBytes)}; end the GPU's other processes, or set a lower memory.budget`,
     );
   };
-  return { budgetBytes, requestedBudgetBytes: requestedBytes, reservePool };
+  return { budgetBytes, budgetBytesOn, requestedBudgetBytes: requestedBytes, reservePool };
 }
 
 /** Sizes the nodes of a step without compiling them. */

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { Ranks } from '../engine/device-memory.ts';
+import { gpuModelOf } from '../engine/gpu-models.ts';
 import { openEngine } from '../engine/open.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import type { Tensor } from '../engine/tf.ts';
@@ -7,7 +9,7 @@ import { fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import { type BuildRequest, hostBytes, hostMemoryProblem, planTraining } from './build.ts';
-import { estimatedTarget, type PlanTarget, targetOf } from './plan-target.ts';
+import { estimatedTarget, memoryOptionsOf, type PlanTarget, targetOf } from './plan-target.ts';
 import { Planner } from './planner.ts';
 
 const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
@@ -168,6 +170,19 @@ describe('Planner', function () {
       const { captured, validation } = await plan({ onlyEvaluates: true, sharding }, target, evaluated);
       assert.deepEqual([captured.randomInputs, validation!.evaluation.graph.outputs.length], [[], 1]);
     }
+  });
+
+  it('plans for other ranks within the budget that they would have', async () => {
+    const target = estimatedTarget({ device: 'gpu', precision: 'float32' }, true, gpuModelOf('NVIDIA L4'));
+    const traceOn = (ranks: Ranks) => {
+      const request = { program, parameters: {}, batchSize: 1, seed: 1, recycling: true, ranks };
+      return Planner.trace({ ...request, ...memoryOptionsOf({}, target, ranks) }, target);
+    };
+    const ranks = { worldSize: 16, ranksPerPod: 8 };
+    const alone = await traceOn({ worldSize: 1, ranksPerPod: 1 });
+    const { deviceBytes } = (await traceOn(ranks)).machine;
+    assert.ok(deviceBytes < alone.machine.deviceBytes);
+    assert.equal(alone.with({ ranks }).machine.deviceBytes, deviceBytes);
   });
 
   it('validates in micro-batches', async () => {

@@ -76,9 +76,13 @@ export class Planner {
   /** The planner of the same program and batch per rank with other options, or for a target that traces alike. */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
-    const impliedByRanks = options.ranks && { singleRank: options.ranks.worldSize === 1 };
+    const { budgetBytes, budgetBytesOn } = this.#requested;
+    const impliedByRanks = options.ranks && {
+      singleRank: options.ranks.worldSize === 1,
+      budgetBytes: budgetBytesOn?.({ ranksPerPod: 1, ...options.ranks }) ?? budgetBytes,
+    };
     const optimizer = { ...this.traces.optimizer, ...(gradientAccumulationSteps && { gradientAccumulationSteps }) };
-    return new Planner({ ...this.#requested, ...options, ...impliedByRanks }, target, { ...this.traces, optimizer });
+    return new Planner({ ...this.#requested, ...impliedByRanks, ...options }, target, { ...this.traces, optimizer });
   }
 }
 
