@@ -128,7 +128,8 @@ async function validationDocuments(parameters: Parameters): Promise<Document[]> 
       const isHeldOut = splitAt?.(index) !== 'training' || parameters.validationData !== undefined;
       if (isHeldOut && example.kind !== 'untrained' && example.kind === (documents[0] ?? example).kind)
         documents.push(example);
-      if (documents.length === 3 || ++index === maxRows) return documents;
+      index += 1;
+      if (documents.length === 3 || index === maxRows) return documents;
     }
   }
   return documents;

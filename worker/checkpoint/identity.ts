@@ -13,6 +13,8 @@ interface Rule {
   what: string;
   /** Describes a change, if the values would mean nothing to a user. Default: `what`, with both values. */
   change?: string;
+  /** The dataset that it describes, if any. */
+  dataset?: 'training' | 'validation';
   /** The setting that determines it. */
   setting: string;
   /** On resume, a change is refused with this failure reason, or reported with this warning. */
@@ -26,9 +28,10 @@ interface Rule {
 const model = "the program's model";
 const settings = { warn: 'SettingsChanged' } as const;
 const data = { setting: "the program's data", onResume: { warn: 'DatasetChanged' } } as const;
-const training = { ...data, change: 'the training data has changed' } as const;
+const training = { ...data, dataset: 'training', change: 'the training data has changed' } as const;
 const validation = {
   ...data,
+  dataset: 'validation',
   setting: "the program's validation.data",
   change: 'the validation data has changed',
   resetsBest: true,
@@ -197,10 +200,10 @@ export function planResume(
       changes.filter(({ onResume }) => 'warn' in onResume && onResume.warn === reason).map(({ text }) => text),
     ),
   ];
-  const isChanged = (set: Pick<Rule, 'change'>) => changes.some(({ change }) => change === set.change);
+  const isChanged = (dataset: Rule['dataset']) => changes.some((change) => change.dataset === dataset);
   const dataChanges = warnedOf('DatasetChanged');
   // The warning about the data already covers the parameters that name it.
-  const covered = [isChanged(training) && 'data', isChanged(validation) && 'validationData'];
+  const covered = [isChanged('training') && 'data', isChanged('validation') && 'validationData'];
   const otherParameters = parameterChanges(before, now, now.builtin === '' ? [] : covered);
   const warning = (reason: Warning['reason'], texts: readonly string[], effect: string): Warning[] =>
     texts.length === 0
@@ -215,7 +218,7 @@ export function planResume(
       ...warning(
         'DatasetChanged',
         isResharded ? [...dataChanges, reshardedIterator] : dataChanges,
-        isChanged(training) || isResharded ? 'The current epoch may repeat or miss samples' : '',
+        isChanged('training') || isResharded ? 'The current epoch may repeat or miss samples' : '',
       ),
       ...warning(
         'SettingsChanged',
@@ -225,7 +228,7 @@ export function planResume(
     ],
     ...(bestReset !== undefined && { bestReset }),
     decayShift: decay.shift,
-    ...(isChanged(training) && { newStageWarning: 'DatasetChanged' }),
+    ...(isChanged('training') && { newStageWarning: 'DatasetChanged' }),
     ...(files.length > 0 && { newStageWarning: 'SettingsChanged' }),
   };
 }
@@ -247,13 +250,10 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
   const fromTo = (aspect: Aspect) => `from ${before.aspects[aspect]} to ${now.aspects[aspect]}`;
-  const sizeOf = new Map<string, Aspect>([
-    [training.change, 'dataSize'],
-    [validation.change, 'validationSize'],
-  ]);
-  const textOf = (aspect: Aspect, { what, change }: Rule) => {
+  const sizeOf = { training: 'dataSize', validation: 'validationSize' } as const;
+  const textOf = (aspect: Aspect, { what, change, dataset }: Rule) => {
     if (change === undefined) return `${what} has changed ${fromTo(aspect)}`;
-    const size = sizeOf.get(change);
+    const size = dataset && sizeOf[dataset];
     return size !== undefined && differs(size) ? `${change} ${fromTo(size)}` : change;
   };
   return allRules

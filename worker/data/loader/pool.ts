@@ -221,6 +221,9 @@ export async function* prefetchBatches(
 
 function* readAhead<T>(items: Iterable<T>, depth: number): Generator<T> {
   const pending: T[] = [];
-  for (const item of items) if (pending.push(item) > depth) yield pending.shift() as T;
+  for (const item of items) {
+    pending.push(item);
+    if (pending.length > depth) yield pending.shift() as T;
+  }
   yield* pending;
 }

@@ -42,8 +42,11 @@ export class LinkCheck {
   connected(): void {
     this.#adapters = this.#activeAdapters();
     this.#watched = [];
-    for (const peer of this.#peers.flat())
-      void this.#reaches(peer.host).then((isReached) => isReached && this.#watched.push(peer));
+    for (const peer of this.#peers.flat()) {
+      void this.#reaches(peer.host).then((isReached) => {
+        if (isReached) this.#watched.push(peer);
+      });
+    }
   }
 
   async run(): Promise<LinkReport> {
