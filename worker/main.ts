@@ -81,7 +81,6 @@ if (process.env[standbyVariable] !== undefined) {
   const { engine, settings, reason, warnings } = choice;
   const where = `${settings.device}, ${settings.precision}`;
   log.info(`rank ${rank} of ${parsed.config.worldSize}, engine ${engine}: ${reason} (${where})`);
-  for (const warning of warnings) log.warn(warning);
   // TensorFlow would use TF32 by default. Only the main thread can set variables that native libraries see.
   if (engine === 'node') process.env['NVIDIA_TF32_OVERRIDE'] ??= '0';
   if (parsed.ignored.length > 0) {
@@ -98,6 +97,7 @@ if (process.env[standbyVariable] !== undefined) {
     environment,
     engine,
     settings,
+    engineWarnings: warnings,
     program: sourceFiles(parsed.config.training.program, programDirectory(process.env, process.cwd())),
     log,
     clock: () => performance.now(),

@@ -58,10 +58,14 @@ describe('persistence across pods and jobs @e2e', function () {
   });
 
   it('keeps the checkpoints of a deleted job, and warns of a setting that has no effect', async () => {
-    const passing = await train('passing', {}, { communication: { quantization: 'Int8' } });
+    const passing = await train(
+      'passing',
+      {},
+      { communication: { quantization: 'Int8', gradientPrecision: 'BFloat16' } },
+    );
     const warning = (await jobOf(cluster, 'passing')).status?.conditions?.find(({ type }) => type === 'WorkerWarning');
     assert.equal(warning?.reason, 'SettingIgnored');
-    assert.match(warning.message, /^communication\.quantization has no effect with one pod/);
+    assert.match(warning.message, /^engine wasm ignores .*\. communication\.quantization has no effect with one pod/);
     // A manifest written for Kubernetes. A local cluster persists checkpoints without the claim.
     const staying = await train('staying', { volumeClaimName: 'data' });
     const { conditions = [] } = (await jobOf(cluster, 'staying')).status ?? {};

@@ -19,8 +19,9 @@ export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quan
  */
 export function gradientFormatOf(requested: SearchOptions, graph: Graph, { compiler }: PlanTarget): GradientFormat {
   const { gradientType = 'f32', quantizedBits, sharding, ranks, singleRank } = requested;
-  if (quantizedBits === undefined)
-    return { gradientType: singleRank ? 'f32' : gradientType, quantizedBits, ignored: [] };
+  // Only XLA rounds gradients. `chooseEngine` warns of that.
+  const mayRound = !singleRank && compiler !== undefined;
+  if (quantizedBits === undefined) return { gradientType: mayRound ? gradientType : 'f32', quantizedBits, ignored: [] };
 
   const ignored =
     gradientType === 'bf16'

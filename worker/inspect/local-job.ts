@@ -133,9 +133,10 @@ export async function onWorkersEngine<Report extends { warnings: readonly string
   { job: { spec }, env }: DryRun,
   body: (workers: WorkersEngine) => Promise<Report>,
 ): Promise<Report> {
-  const workers = await workersEngine(spec, env);
+  const { warnings, ...workers } = await workersEngine(spec, env);
   try {
-    return await body(workers);
+    const report = await body(workers);
+    return { ...report, warnings: [...warnings, ...report.warnings] };
   } catch (error) {
     const { cause } = error as { cause?: Error & { code?: string } };
     if (cause?.code !== 'needsXla' || env['HAYATE_ENGINE']) throw error;
@@ -146,21 +147,24 @@ export async function onWorkersEngine<Report extends { warnings: readonly string
   }
 }
 
-async function workersEngine({ workers, training }: TrainingJobSpec, env: Env): Promise<WorkersEngine> {
+async function workersEngine(
+  { workers, training, communication }: TrainingJobSpec,
+  env: Env,
+): Promise<WorkersEngine & { warnings: readonly string[] }> {
   const device = deviceOf(workers);
   const forced = { engine: env['HAYATE_ENGINE'], device: env['HAYATE_DEVICE'] };
-  const choice = chooseEngine(forced, { device, ...training }, (on) => isInstalled(env, on));
+  const choice = chooseEngine(forced, { device, ...training, ...communication }, (on) => isInstalled(env, on));
   if (!choice.ok) {
-    if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings };
+    if (choice.class === 'engineMissing') return { engine: undefined, settings: choice.settings, warnings: [] };
     throw new DryRunError(choice.problems.join('; '));
   }
-  const { settings } = choice;
+  const { settings, warnings } = choice;
   try {
-    return { engine: await openEngine(choice.engine, settings), settings };
+    return { engine: await openEngine(choice.engine, settings), settings, warnings };
   } catch (error) {
     if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
     // Planning a GPU job without a GPU is normal, but a plugin that the user chose is expected to load.
     if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
-    return { engine: undefined, settings };
+    return { engine: undefined, settings, warnings };
   }
 }

@@ -109,6 +109,26 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     await assert.rejects(validate(qlora, {}, { HAYATE_ENGINE: 'wasm' }), /needs the XLA engine/);
   });
 
+  it('warns of the settings that the engine ignores', async () => {
+    const fields = { communication: { gradientPrecision: 'BFloat16' } };
+    const run = jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, fields, { HAYATE_ENGINE: 'wasm' }, 'BFloat16');
+    for (const { warnings } of [await validateJob(run), await predict(run, {})])
+      assert.match(warnings.join(), /^engine wasm ignores training\.precision .* communication\.gradientPrecision/);
+  });
+
+  it('accepts the size of the smallest plan that it lists as a budget @long', async () => {
+    const planWithin = (budget?: string) => {
+      const run = jobOf('causal-lm', 'gemma4', { sequenceLength: 32 }, { memory: { budget } });
+      run.job.spec.training.globalBatchSize = 32;
+      return predict(run, { isVerbose: budget === undefined });
+    };
+    const { tradeOff, peakBytes: fastestBytes } = await planWithin();
+    const listedKib = Math.ceil(tradeOff!.plans.at(-1)!.peakBytes / 1024);
+    const listedBytes = 1024 * listedKib;
+    assert.ok(listedBytes < fastestBytes / 2, `${listedBytes} of ${fastestBytes}`);
+    assert.ok((await planWithin(`${listedKib}Ki`)).peakBytes <= listedBytes);
+  }).timeout(600_000);
+
   it('predicts a sharded job from the bytes that it sends', async () => {
     const scaling = { worldSizes: [2], stepSeconds: 1e-3 };
     const link = { bitsPerSecond: 8, latencySeconds: 0 };

@@ -11,6 +11,8 @@ export interface Context {
   environment: Environment;
   engine: EngineName;
   settings: EngineSettings;
+  /** Messages about the job's settings that the engine ignores. */
+  engineWarnings: readonly string[];
   /** Source files of the training program, hashed before it is loaded. */
   program: readonly SourceFile[];
   log: Logger;

@@ -49,7 +49,7 @@ async function build({ config, engine, settings, overrides, compiles }: Command<
     onNotice: (notice) => notice.kind === 'warning' && console.error(notice.message),
     onFailure: failure.fail,
   });
-  built = await compute.build(config, engine, settings);
+  built = await compute.build({ config, engine, settings, engineWarnings: [] });
   const { buckets, awaitsAll, work, planHash, predictedPeakBytes, device, sharding, parameters, operations } = built;
   return {
     kind: 'built',

@@ -1,8 +1,7 @@
 import { Worker } from 'node:worker_threads';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
-import type { EngineName, EngineSettings, ExecutableStore } from '../../engine/engine.ts';
+import type { ExecutableStore } from '../../engine/engine.ts';
 import { textOf } from '../../errors/program-error.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { answeringQuestions, type Rank0Questions } from '../../io/hub/rank0.ts';
@@ -12,7 +11,7 @@ import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { WorkerError } from '../termination.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
-import type { Connected, FromCompute, GradientAllReduce, ToCompute } from './messages.ts';
+import type { Connected, FromCompute, GradientAllReduce, JobToBuild, ToCompute } from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
 
 export type Finished = Extract<FromCompute, { kind: 'finished' }>;
@@ -72,8 +71,8 @@ export class ComputeLink {
     process.once('exit', this.#cancel);
   }
 
-  build(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Promise<IdentifiedBuild> {
-    return this.#request({ kind: 'build', config, engine, settings }, 'built');
+  build(job: JobToBuild): Promise<IdentifiedBuild> {
+    return this.#request({ kind: 'build', ...job }, 'built');
   }
 
   /**

@@ -19,17 +19,20 @@ import type { Initialized, InitializeRequest } from './initialize.ts';
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
+export interface JobToBuild {
+  config: WorkerConfig;
+  engine: EngineName;
+  settings: EngineSettings;
+  /** Reported together with the other settings that have no effect. */
+  engineWarnings: readonly string[];
+}
+
 /**
  * Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start,
  * and stop.
  */
 export type ToCompute =
-  | {
-      kind: 'build';
-      config: WorkerConfig;
-      engine: EngineName;
-      settings: EngineSettings;
-    }
+  | ({ kind: 'build' } & JobToBuild)
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Not sent if the state comes from a checkpoint. The response is `initialized`. */

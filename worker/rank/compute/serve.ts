@@ -53,7 +53,14 @@ import { StateLock } from '../../step/state-lock.ts';
 import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
-import type { FromCompute, GradientAllReduce, StartupProgress, StoreRequest, ToCompute } from './messages.ts';
+import type {
+  FromCompute,
+  GradientAllReduce,
+  JobToBuild,
+  StartupProgress,
+  StoreRequest,
+  ToCompute,
+} from './messages.ts';
 import { packMessage, unpackMessage } from './pack.ts';
 
 export interface ProgramAndEngine {
@@ -73,7 +80,6 @@ export function serveCompute(
   port.on('message', (message: ToCompute) => void compute.handle(unpackMessage(message)));
 }
 
-type Build = Extract<ToCompute, { kind: 'build' }>;
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
 
@@ -163,7 +169,7 @@ class Compute {
     }
   }
 
-  async #build({ config, engine: name, settings }: Build): Promise<void> {
+  async #build({ config, engine: name, settings, engineWarnings }: JobToBuild): Promise<void> {
     const { training, worldSize, memory } = config;
     const directory = programDirectory(process.env, process.cwd());
     this.#module = moduleFile(training.program, directory);
@@ -219,7 +225,7 @@ class Compute {
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
-    const ignored = compiled.ignoredSettings.join('. ');
+    const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
     // In other precisions, plain attention is the only kind.

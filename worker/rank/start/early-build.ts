@@ -15,7 +15,7 @@ export class EarlyBuild {
   readonly attach = this.#attached.resolve;
 
   /** @param executables see `Retained` */
-  constructor({ config, engine, settings }: Context, executables: Map<string, Uint8Array>) {
+  constructor({ config, engine, settings, engineWarnings }: Context, executables: Map<string, Uint8Array>) {
     const { promise: attached } = this.#attached;
     const store = attached.then((rank0) => rank0.executables);
     this.compute = new ComputeLink(new URL('../compute/thread.ts', import.meta.url), {
@@ -25,6 +25,6 @@ export class EarlyBuild {
       onNotice: (notice) => void attached.then(({ onNotice }) => onNotice(notice)),
       onFailure: (error) => void attached.then(({ onFailure }) => onFailure(error)),
     });
-    this.building = this.compute.build(config, engine, settings);
+    this.building = this.compute.build({ config, engine, settings, engineWarnings });
   }
 }
