@@ -118,7 +118,9 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 
   it('accepts the size of the smallest plan that it lists as a budget @long', async () => {
     const planWithin = (budget?: string) => {
-      const run = jobOf('causal-lm', 'gemma4', { sequenceLength: 32 }, { memory: { budget } });
+      // The smallest plan is fully sharded, which needs shared storage.
+      const fields = { memory: { budget }, checkpoint: { directory: 's3://bucket/training' } };
+      const run = jobOf('causal-lm', 'gemma4', { sequenceLength: 32 }, fields);
       run.job.spec.training.globalBatchSize = 32;
       return predict(run, { isVerbose: budget === undefined });
     };
