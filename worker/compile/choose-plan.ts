@@ -6,7 +6,7 @@ import { ConfigurationError } from '../errors/program-error.ts';
 import { explainRefusal } from './alternatives.ts';
 import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
-import { fitsPool, requestsOf } from './budget/replay.ts';
+import { fitsPoolSafely, requestsOf } from './budget/replay.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { CompiledPlan } from './plan-builder.ts';
@@ -99,7 +99,7 @@ async function searchAndCompile(
   const limitBytes = Math.min(budgetBytes, poolBytes ?? Infinity);
   const verify = async (strategy: Strategy) => {
     const plan = await compile(strategy);
-    const isFragmented = poolBytes !== undefined && !fitsPool(requestsOf(plan, target.bytesOf), poolBytes);
+    const isFragmented = poolBytes !== undefined && !fitsPoolSafely(requestsOf(plan, target.bytesOf), poolBytes);
     return { plan, peakBytes: Math.max(plan.peakBytes, isFragmented ? fragmentedExcess * limitBytes : 0) };
   };
   const { chosen, plan, peakBytes } = await fitBudget(search, budgetBytes, verify, limitBytes);

@@ -54,6 +54,14 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
   });
 }
 
+/** The replay leaves out small allocations, such as inputs in flight, so a plan must not need all of its pool. */
+const spareShare = 0.01;
+
+/** Whether the requests fit a pool, and also one without its spare share. Best fit is not monotonic in the size. */
+export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
+  return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);
+}
+
 /** Whether XLA's allocator can serve all requests from a pool. */
 export function fitsPool(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   const allocator = new BestFitAllocator(poolBytes);
