@@ -2,7 +2,7 @@ import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { scaled } from '../communication/schedule/predict-step.ts';
 import { fewerPods, fewestRanks, largestBatchSize, withInt4 } from '../compile/alternatives.ts';
-import { type Candidate, describeCandidate, updateSeconds } from '../compile/budget/estimate.ts';
+import { type Candidate, describeCandidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
 import type { Planner } from '../compile/planner.ts';
@@ -80,12 +80,16 @@ export async function predictTradeOff(planner: Planner, strategy: Strategy): Pro
   const { deviceBytes: budgetBytes } = planner.machine;
   const front = await planner.search.paretoFront(budgetBytes);
   const chosen = (await planner.search.estimate(strategy)) as Candidate;
+  const describe = (candidate: Candidate) => {
+    const lacksStorage = unmetConstraints(candidate, planner.machine).includes('sharedStorage');
+    return `${describeCandidate(candidate)}${lacksStorage ? '; needs shared storage' : ''}`;
+  };
   const plans = [...new Set([...front, chosen])]
     .sort((a, b) => b.deviceBytes - a.deviceBytes)
     .map((candidate) => ({
       peakBytes: candidate.deviceBytes,
       relativeTime: updateSeconds(candidate) / updateSeconds(front[0]!),
-      description: describeCandidate(candidate),
+      description: describe(candidate),
       isChosen: candidate === chosen,
     }));
   if (budgetBytes === Infinity) return { plans };

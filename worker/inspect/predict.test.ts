@@ -116,6 +116,13 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       assert.match(warnings.join(), /^engine wasm ignores training\.precision .* communication\.gradientPrecision/);
   });
 
+  it('says which of the plans that it lists need shared storage, if the job has none', async () => {
+    const { tradeOff } = await predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }), { isVerbose: true });
+    const descriptions = tradeOff!.plans.map(({ description }) => description);
+    assert.doesNotMatch(descriptions[0]!, /shared storage/);
+    assert.match(descriptions.at(-1)!, /Full.*; needs shared storage$/);
+  });
+
   it('accepts the size of the smallest plan that it lists as a budget @long', async () => {
     const planWithin = (budget?: string) => {
       // The smallest plan is fully sharded, which needs shared storage.
