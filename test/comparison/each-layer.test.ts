@@ -27,9 +27,14 @@ for (const engine of testEngines) {
       ...firstLayers.map((each) => [...each, true] as const),
     ];
     for (const [kind, input, configs, isFirst] of all) {
-      it(`train as in stock TensorFlow.js: ${kind} with ${input.length}D samples`, async () => {
-        for (const config of configs) await assertMatches(testCaseFor(kind, input, config, isFirst));
-      });
+      const title = `train as in stock TensorFlow.js: ${kind} with ${input.length}D samples`;
+      const assertAllMatch = async (some: typeof configs) => {
+        for (const config of some) await assertMatches(testCaseFor(kind, input, config, isFirst));
+      };
+      // XLA compiles each configuration, so only the first of a layer runs in CI.
+      const inCi = engine === 'wasm' ? configs.length : 1;
+      it(title, () => assertAllMatch(configs.slice(0, inCi)));
+      if (configs.length > inCi) it(`${title}, other configurations @long`, () => assertAllMatch(configs.slice(inCi)));
     }
 
     for (const [kind, input, config, why] of unsupportedLayers) {

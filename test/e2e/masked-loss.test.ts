@@ -10,7 +10,7 @@ async function assertExit(workers: readonly WorkerProcess[], expected: readonly 
   assert.deepEqual(codes, expected, workers.map(({ output }) => output).join('\n'));
 }
 
-describe('a masked loss on two workers @e2e', function () {
+describe('a masked loss on two workers @long', function () {
   this.timeout(240_000);
   let rig: WorkerRig;
   before(() => {

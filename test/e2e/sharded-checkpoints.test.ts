@@ -69,7 +69,7 @@ describe('workers with a sharded state @native', function () {
     assert.match(termination!.message, /rank 1 cannot write to checkpoint.directory .* s3:\/\/ URL/);
   });
 
-  it('start from the weights of an earlier job, or of a file, that only rank 0 can read @linux', async () => {
+  it('start from the weights of an earlier job, or of a file, that only rank 0 can read @linux @long', async () => {
     const shards = path.join(rig.directory, 'tokens.bin');
     writeFileSync(
       shards,

@@ -57,7 +57,7 @@ describe('fine-tuning with a sharded state', function () {
     };
   }
 
-  it('starts DPO at ln 2 in bfloat16, although only the trained embedding is gathered @native', async () => {
+  it('starts DPO at ln 2 in bfloat16, although only the trained embedding is gathered @long', async () => {
     const job = { ...jobOf('DPO', 1), worldSize: 2, steps: 1 };
     const { reports } = await complete(rig, { ...job, sharding: 'Optimizer', precision: 'BFloat16' });
     assert.ok(Math.abs(reports[0]!.loss! - Math.LN2) < 1e-6, `the loss is ${reports[0]!.loss}`);

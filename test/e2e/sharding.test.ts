@@ -35,11 +35,8 @@ describe('sharded workers @native', function () {
     return await weightsIn(rig);
   }
 
-  for (const [sharding, tag] of [
-    ['Hybrid', ''],
-    ['Full', ' @long'],
-  ] as const) {
-    it(`end with the weights of unsharded workers, with two ranks per worker and then at another world size: ${sharding}${tag}`, async () => {
+  for (const sharding of ['Hybrid', 'Full'] as const) {
+    it(`end with the weights of unsharded workers, with two ranks per worker and then at another world size: ${sharding} @long`, async () => {
       assert.deepEqual(await train(sharding, 'Optimizer'), await train('None', 'None'));
     });
   }

@@ -84,8 +84,11 @@ describe("workers on XLA's CPU plugin @native", function () {
     assert.match(workers[0]!.output, / 0 compiled, [^]*without searching/);
   });
 
-  for (const optimizer of ['adam', 'rmsprop']) {
-    it(`keep identical weights on nodes with different cores and instruction sets: ${optimizer}`, async () => {
+  for (const [optimizer, tag] of [
+    ['adam', ''],
+    ['rmsprop', ' @long'],
+  ] as const) {
+    it(`keep identical weights on nodes with different cores and instruction sets: ${optimizer}${tag}`, async () => {
       const envByWorker: Record<string, string>[] = [
         { PJRT_NPROC: '1' },
         { PJRT_NPROC: '8' },

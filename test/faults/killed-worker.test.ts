@@ -12,26 +12,10 @@ import {
   waitForJob,
   workerPids,
 } from '../e2e/local-cluster.ts';
-import { program } from './jobs.ts';
 
-/** Overrides of the spec of the MNIST job. */
-type Spec = Record<string, unknown>;
+const kills = 20;
 
-interface Trial {
-  kills: number;
-  ranks: number;
-  spec: Spec;
-  /** The spec of the reference run. */
-  undisturbed: Spec;
-}
-
-/** `batchMs` makes the job last until it is killed, and does not affect its weights. */
-const small = (batchMs: number): Spec => ({
-  workers: { replicas: 3 },
-  training: { program, parameters: { batchMs }, globalBatchSize: 12, steps: 120 },
-});
-
-describe('a worker killed at a random moment @e2e', function () {
+describe('a worker killed at a random moment @long', function () {
   this.timeout(900_000);
   let cluster: Awaited<ReturnType<typeof freshCluster>>;
   beforeEach(async () => {
@@ -39,19 +23,14 @@ describe('a worker killed at a random moment @e2e', function () {
   });
   afterEach(() => cluster.remove());
 
-  it('does not change the final weights, over 4 kills', () =>
-    survives({ kills: 4, ranks: 3, spec: small(100), undisturbed: small(0) }));
-  it('does not change the final weights, over 20 kills @long', () =>
-    survives({ kills: 20, ranks: 4, spec: {}, undisturbed: {} }));
-
-  async function survives({ kills, ranks, spec, undisturbed }: Trial): Promise<void> {
-    await createJob(cluster, mnistJob('undisturbed', undisturbed));
+  it(`does not change the final weights, over ${kills} kills`, async () => {
+    await createJob(cluster, mnistJob('undisturbed'));
     await waitForJob(cluster, 'undisturbed', isFinished, 120_000);
     const expected = digests(cluster, 'undisturbed');
     assert.equal(new Set(expected).size, 1);
-    assert.equal(expected.length, ranks);
+    assert.equal(expected.length, 4);
 
-    await createJob(cluster, mnistJob('disturbed', spec));
+    await createJob(cluster, mnistJob('disturbed'));
     const moments: string[] = [];
     for (let done = 0; done < kills; ) {
       // Spreads kills uniformly over startup and training, with enough time for attempts to make progress.
@@ -61,7 +40,7 @@ describe('a worker killed at a random moment @e2e', function () {
       if (job.status?.phase === 'Succeeded') {
         // The job finished between two kills, so start it over.
         assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
-        await restartJob(cluster, spec);
+        await restartJob(cluster);
         continue;
       }
       const pids = workerPids(cluster.directory);
@@ -81,11 +60,11 @@ describe('a worker killed at a random moment @e2e', function () {
     assert.equal(ended.status?.phase, 'Succeeded', `${JSON.stringify(ended.status?.failures)}\n${moments.join('\n')}`);
     assert.deepEqual(digests(cluster, 'disturbed'), expected, moments.join('\n'));
     assert.deepEqual(workerPids(cluster.directory), [], 'worker processes leaked');
-  }
+  });
 });
 
-async function restartJob(cluster: Awaited<ReturnType<typeof freshCluster>>, spec: Spec): Promise<void> {
+async function restartJob(cluster: Awaited<ReturnType<typeof freshCluster>>): Promise<void> {
   const job = await jobOf(cluster, 'disturbed');
   await cluster.client.delete(jobs, 'default', 'disturbed', { uid: job.metadata.uid });
-  await createJob(cluster, mnistJob('disturbed', spec));
+  await createJob(cluster, mnistJob('disturbed'));
 }

@@ -75,7 +75,7 @@ describe('a job that is sharded in two levels, with accumulation', function () {
     );
   }
 
-  it('skips an update on three pods if one micro-batch of one rank has NaN @native', async () => {
+  it('skips an update on three pods if one micro-batch of one rank has NaN @long', async () => {
     const parameters = { fault: { rank: 1, step: 5, kind: 'nan' } };
     const job = { ...hybrid, worldSize: 3, processesPerWorker: 1, maxSkippedSteps: 1, parameters };
     const sharded = await complete(rig, job);

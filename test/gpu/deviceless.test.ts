@@ -67,12 +67,10 @@ const shardings = {
   'Hybrid in 4 bits': { sharding: 'Hybrid', quantizedBits: 4 },
 } as const;
 
-/** Every GPU, method and sharding occurs in these. The other combinations are `@long`. */
+/** These have both GPUs, experts, and quantized weights and gradients. The other combinations are `@long`. */
 const quick = new Set([
   'qwen3_moe with full training and Full for h200',
-  'gemma3_text with LoRA and None for a100',
   'mistral with QLoRA and Hybrid for a100',
-  'bert with full training and Optimizer for h200',
   'qwen3 with full training and Hybrid in 4 bits for h200',
 ]);
 

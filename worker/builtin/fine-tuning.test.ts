@@ -94,11 +94,12 @@ describe('the built-in fine-tuning programs', function () {
     }
   });
 
-  for (const [engine, tag] of [
-    ['wasm', ''],
-    ['xla', ' @native'],
+  for (const [engine, models, tag] of [
+    ['wasm', ['llama3', 'gemma3', 'gpt2'], ''],
+    ['xla', ['llama3'], ' @native'],
+    ['xla', ['gemma3', 'gpt2'], ' @long'],
   ] as const)
-    for (const model of ['llama3', 'gemma3', 'gpt2'])
+    for (const model of models)
       it(`causal-lm has the same loss and updates with and without packing, for ${model} on ${engine}${tag}`, async () => {
         const folder = mkdtempSync(join(tmpdir(), 'hayate-packing-'));
         try {

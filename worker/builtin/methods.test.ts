@@ -91,12 +91,12 @@ describe('fine-tuning methods', function () {
       assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train('xla')).losses, losses);
     });
 
-    for (const [model, lora] of [
-      ['llama3', undefined],
-      ['gpt2', undefined],
-      ['llama3', { modulesToSave: ['embed_tokens'] }],
+    for (const [model, lora, tag] of [
+      ['llama3', undefined, '@native'],
+      ['gpt2', undefined, '@long'],
+      ['llama3', { modulesToSave: ['embed_tokens'] }, '@long'],
     ] as const)
-      it(`starts at ln 2 in bfloat16 if it trains the embedding of ${model}${lora ? ' beside LoRA' : ''} @native`, async () => {
+      it(`starts at ln 2 in bfloat16 if it trains the embedding of ${model}${lora ? ' beside LoRA' : ''} ${tag}`, async () => {
         const { losses } = await (await open('dpo', model, pairs, { lora })).train('xla', { precision: 'bfloat16' });
         assert.ok(Math.abs(losses[0]! - Math.LN2) < 1e-7, String(losses[0]));
       });

@@ -73,13 +73,13 @@ describe('all-reduce contract: bitwise identical results @e2e', function () {
   this.timeout(300_000);
 
   for (const worldSize of worldSizes) {
-    let expected = '';
-    before(() => {
-      expected = referenceDigest(planOf(worldSize, 0));
-    });
+    // Up to five ranks include powers of two and sizes that leave a remainder.
+    const tag = worldSize > 5 ? ' @long' : '';
+    let expected: string | undefined;
 
     for (const [at, { way, options }] of transports.entries())
-      it(`on ${worldSize} rank(s) over ${way}, for every collective and 0 to 1M elements`, async () => {
+      it(`on ${worldSize} rank(s) over ${way}, for every collective and 0 to 1M elements${tag}`, async () => {
+        expected ??= referenceDigest(planOf(worldSize, 0));
         const plan = planOf(worldSize, at);
         const ranks = await start(worldSize, options);
         const threads = ranks.map(

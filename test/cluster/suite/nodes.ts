@@ -5,11 +5,11 @@ import { runScenarios } from '../nodes/trial.ts';
 
 describe('Jobs on several real nodes', () => {
   // They mostly wait for Kubernetes' timeouts, so they run at the same time. nodes.test.ts runs all scenarios.
-  it('survive a node that is powered off while it trains or pulls, and one that reboots', async () => {
+  it('survive a node that is powered off while it trains or pulls', async () => {
     await using site = await openSite();
-    const { off, reboot, 'off-pulling-no-spare': pulling } = scenarios;
+    const { off, 'off-pulling-no-spare': pulling } = scenarios;
     const failures: string[] = [];
-    await runScenarios(site, { off, reboot, pulling }, 3, ({ name, error, history }) => {
+    await runScenarios(site, { off, pulling }, 2, ({ name, error, history }) => {
       if (error !== undefined) failures.push([`${name} failed: ${error}`, ...history].join('\n'));
     });
     assert.equal(failures.join('\n\n'), '');

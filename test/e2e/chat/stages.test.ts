@@ -63,7 +63,7 @@ describe('stages of a tiny model @e2e', function () {
   const short = ['training.epochs=null', 'training.steps=2', 'workers.replicas=1'];
   const evaluation = [...short, 'training.steps=0', '.lora=null'];
 
-  it('continue an adapter with DPO, and evaluate it, without changing the first job', async () => {
+  it('continue an adapter with DPO, and evaluate it, without changing the first job @long', async () => {
     const { stdout: unchecked } = await hayate('validate', 'chat-dpo.yaml');
     assert.match(unchecked, /is valid; its program was not checked: job:chat: no earlier job chat/);
     const sft = await run('chat.yaml', ...short, '.prompts=[]', '.addedTokens=[captain]');

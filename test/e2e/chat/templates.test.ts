@@ -418,7 +418,7 @@ describe("TRL's chat templates", function () {
   });
 
   for (const [numRuns, tag] of [
-    [5, '@e2e'],
+    [2, '@e2e'],
     [40, '@long'],
   ] as const)
     it(`train each turn of ${numRuns} random chats once, after its prompt and up to a stop token ${tag}`, async () => {

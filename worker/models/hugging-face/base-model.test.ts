@@ -95,7 +95,7 @@ describe('a checkpoint that refers to its base model @integration', function () 
   for (const name of ['llama3', 'gpt2', 'qwen3_moe', 'gemma3-vision'])
     it(`exports the bytes of the weights in memory: ${name}`, () => assertSameExports(name));
   for (const name of ['gpt2', 'glm4_moe'])
-    it(`exports the bytes of the weights in memory, with QLoRA: ${name} @native`, () =>
+    it(`exports the bytes of the weights in memory, with QLoRA: ${name} ${name === 'gpt2' ? '@long' : '@native'}`, () =>
       assertSameExports(name, { lora, quantization: 'nf4' }));
 
   it('exports its adapter without the base model, and merges only with the same files, wherever they are', async () => {

@@ -385,7 +385,7 @@ describe('an adapter of QLoRA as the model @native', function () {
   this.timeout(120_000);
   useFolders();
   for (const model of ['llama3', 'gpt2', 'granitemoe']) {
-    it(`has the quantized weights that ${model} was trained with`, async () => {
+    it(`has the quantized weights that ${model} was trained with${model === 'granitemoe' ? '' : ' @long'}`, async () => {
       const qlora = { lora: { targetModules: 'all-linear' }, quantization: 'nf4' } as const;
       const first = await train(fixture(model), qlora, {}, 'xla');
       const adapter = await first.write();
