@@ -31,8 +31,8 @@ for (const engine of testEngines) {
       const assertAllMatch = async (some: typeof configs) => {
         for (const config of some) await assertMatches(testCaseFor(kind, input, config, isFirst));
       };
-      // XLA compiles each configuration, so only the first of a layer runs in CI.
-      const inCi = engine === 'wasm' ? configs.length : 1;
+      // XLA compiles each configuration, so CI runs only a layer's first. Those of `rnn` are different cells.
+      const inCi = engine === 'wasm' || kind === 'rnn' ? configs.length : 1;
       it(title, () => assertAllMatch(configs.slice(0, inCi)));
       if (configs.length > inCi) it(`${title}, other configurations @long`, () => assertAllMatch(configs.slice(inCi)));
     }
