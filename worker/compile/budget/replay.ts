@@ -54,7 +54,7 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
   });
 }
 
-/** The replay leaves out small allocations, such as inputs in flight, so a plan must not need all of its pool. */
+/** The replay is only a model of the allocator, so a plan must not need all of its pool. */
 const spareShare = 0.01;
 
 /** Whether the requests fit a pool, and also one without its spare share. Best fit is not monotonic in the size. */
