@@ -15,7 +15,7 @@ spec:
         containers:
           - name: worker
             resources: { requests: { cpu: 32, memory: 57Gi, ephemeral-storage: 64Gi } }
-            envFrom: [{ secretRef: { name: aws-credentials } }]
+            envFrom: [{ secretRef: { name: s3 } }]
   training:
     program: { builtin: causal-lm }
     parameters:

@@ -15,7 +15,7 @@ spec:
         containers:
           - name: worker
             resources: { requests: { cpu: 32, memory: 74Gi, ephemeral-storage: 20Gi } }
-            envFrom: [{ secretRef: { name: aws-credentials } }]
+            envFrom: [{ secretRef: { name: s3 } }]
   training:
     program: { builtin: causal-lm }
     parameters:

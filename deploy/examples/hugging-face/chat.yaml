@@ -12,7 +12,7 @@ spec:
     program: { builtin: causal-lm }
     parameters:
       model: HuggingFaceTB/SmolLM2-135M-Instruct
-      data: ./chats.jsonl
+      data: ./chats.jsonl # on a cluster, a URL or a path on a volume
       lora: { rank: 8, targetModules: all-linear }
       learningRate: 0.003
     globalBatchSize: 2
