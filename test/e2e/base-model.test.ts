@@ -295,7 +295,8 @@ describe('a LoRA job and its base model', function () {
     const resumed = await complete(rig, { ...job, steps, attempt: 2 });
     assert.match(outputs(resumed.workers), new RegExp(`from step ${step} to ${steps}`));
     assert.equal(resumed.digest, (await complete(rig, { ...job, ...undisturbed, steps })).digest);
-    // The base is in S3, so the export is merged, from the files that the checkpoint names.
-    assert.ok((await s3.contents()).objects.includes('training/models/default/job/best/model.safetensors'));
+    const exported = (await s3.contents()).objects.filter((name) => /^training\/models\/.*\.safetensors$/.test(name));
+    assert.ok(exported.includes('training/models/default/job/best/adapter_model.safetensors'));
+    assert.ok(!exported.some((name) => name.endsWith('/model.safetensors')), exported.join());
   });
 });

@@ -104,12 +104,12 @@ export const lineageKey = '_hayate';
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage => config[lineageKey] ?? {};
 
-/** Whether the files are in the storage of jobs, from which transformers and PEFT cannot load them by name. */
-export const isInJobStorage = ({ name, job }: ModelLocation) => job !== undefined || name.startsWith('s3://');
-
-/** Whether the default export is a LoRA adapter. It is merged instead if PEFT could not find its base model. */
+/**
+ * Whether the default export is a LoRA adapter. It is merged instead if its base is the model of an earlier job, which
+ * a later job of that name replaces.
+ */
 export function exportsAdapter({ adapterConfig, source }: PretrainedInfo): boolean {
-  return adapterConfig !== undefined && !(source !== undefined && isInJobStorage(source));
+  return adapterConfig !== undefined && source?.job === undefined;
 }
 
 /** The model on the Hub that this one is derived from, perhaps through earlier jobs. */

@@ -4,6 +4,7 @@ import { cpSync, globSync, mkdtempSync, readdirSync, readFileSync, rmSync, statS
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { S3Storage } from '../../../worker/io/storage/s3.ts';
 import { startS3Server } from '../../../worker/io/storage/testing/s3-server.ts';
 import { commit, HubServer } from '../../../worker/models/hugging-face/testing/hub-server.ts';
 import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
@@ -123,6 +124,26 @@ describe('stages of a tiny model @e2e', function () {
     } finally {
       await s3.close();
     }
+  });
+
+  it('continue and merge an adapter whose base model is a copy in S3 @long', async () => {
+    const s3 = await startS3Server();
+    await using _ = { [Symbol.asyncDispose]: () => s3.close() };
+    const storage = new S3Storage({ timeoutMs: () => 60_000 }, s3.config);
+    for (const name of readdirSync(path.join(directory, 'tiny')))
+      await storage.write(`${s3.url}/base/${name}`, [readFileSync(path.join(directory, 'tiny', name))]);
+    env = { ...env, ...s3.env };
+    const adapterOf = (job: string) => JSON.parse(read(`${checkpoints}/models/default/${job}/adapter_config.json`));
+    const common = [...short, '.prompts=[]'];
+
+    const first = await run('chat.yaml', ...common, `.model=${s3.url}/base`, '.lora.rank=3');
+    const second = await run('chat.yaml', ...common, '.model=job:chat', '.lora={}', 'metadata.name=second');
+    assertClose(second.first.loss, first.last.loss);
+    assert.partialDeepStrictEqual(adapterOf('second'), { base_model_name_or_path: `${s3.url}/base`, r: 3 });
+
+    await hayate('export', 'second', '--merge', '--dtype', 'float32');
+    const merged = await run('chat.yaml', ...evaluation, '.prompts=[]', '.model=./second', 'metadata.name=merged');
+    assertClose(merged.last.loss, second.last.loss);
   });
 });
 

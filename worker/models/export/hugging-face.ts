@@ -5,12 +5,12 @@ import { namesOf } from '../../checkpoint/frozen.ts';
 import { roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
+import { isS3 } from '../../io/storage/location.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import {
   copiedFiles,
   exportsAdapter,
   hubBaseOf,
-  isInJobStorage,
   type Lineage,
   lineageKey,
   lineageOf,
@@ -230,7 +230,8 @@ async function otherWeights({ layers, base }: TrainedModel, { onDownload }: Hugg
   const { source, config } = pretrained;
   if (source === undefined || !mayPassOnWeights(pretrained)) return [];
   // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
-  const origin = isInJobStorage(source) ? (lineageOf(config).base ?? source) : source;
+  const isInJobStorage = source.job !== undefined || isS3(source.name);
+  const origin = isInJobStorage ? (lineageOf(config).base ?? source) : source;
   try {
     const opening = base?.open() ?? openStateDict(source, onDownload);
     const stateDict = await opening.catch(() => openStateDict(origin, onDownload));
