@@ -221,6 +221,11 @@ describe('Chats and completions', () => {
     }
   }).timeout(60_000);
 
+  it('count each item of a slice as a step @integration', () => {
+    const slicing = compileJinja("{% set s = 'a' * 999999 %}{% for i in range(11) %}{% set x = s[::-1] %}{% endfor %}");
+    assert.throws(() => slicing({}), /more than 10000000 steps/);
+  }).timeout(60_000);
+
   /** The sequences of some rows, with their labels in brackets. */
   async function shown(rows: object[] | URL, options: Partial<Parameters<typeof openCorpus>[1]> = {}) {
     const tokenizer = tokenizers['byte_level']!;

@@ -2,6 +2,7 @@ import {
   checkLength,
   compare,
   contains,
+  countStep,
   type Dict,
   entriesOf,
   equals,
@@ -138,7 +139,9 @@ export function slice(value: unknown, start: unknown, stop: unknown, givenStep: 
   const first = clamp(asInteger(start ?? (step > 0 ? 0 : items.length)));
   const end = clamp(asInteger(stop ?? (step > 0 ? items.length : -items.length - 1)));
   if (step === 0) throw new RangeError('the step of a slice is 0');
-  const result = Array.from({ length: Math.ceil((end - first) / step) }, (_, at) => items[first + at * step]);
+  const length = Math.max(0, Math.ceil((end - first) / step));
+  countStep(length);
+  const result = Array.from({ length }, (_, at) => items[first + at * step]);
   return sequenceLike(value, result);
 }
 
