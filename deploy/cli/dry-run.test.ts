@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { dryRunJob } from './dry-run.ts';
 import { type Manifest, readManifests } from './manifest.ts';
 import type { Terminal } from './output.ts';
+import { plan } from './plan/plan.ts';
 import { detailLines, predictionLines } from './plan/report.ts';
 import { validate } from './validate.ts';
 
@@ -73,7 +77,54 @@ describe('hayate validate', () => {
   });
 });
 
+const manifestsOf = (spec: object) => {
+  const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'a' }, spec };
+  return readManifests([{ path: 'job.json', text: JSON.stringify(job) }], () => true);
+};
+const secondStage = {
+  program: { builtin: 'dpo' },
+  parameters: { model: 'job:first', data: '/pairs.jsonl' },
+  globalBatchSize: 2,
+  steps: 1,
+};
+
+describe('hayate plan @integration', () => {
+  const planOf = (training: object, options = {}) => {
+    const command = { ...options, ...manifestsOf({ workers: { replicas: 1 }, training }) };
+    return plan(command as Parameters<typeof plan>[0], {} as Terminal, new AbortController().signal);
+  };
+
+  it("says how to plan a stage whose model is on a cluster's volume", async () => {
+    await assert.rejects(planOf(secondStage), /no earlier job first[^]*cannot read a cluster's volume.*hayate export/);
+  });
+
+  it('predicts no scaling for a job without a training step', async () => {
+    const evaluation = { program: { builtin: 'mnist' }, globalBatchSize: 2, steps: 0 };
+    await assert.rejects(planOf(evaluation, { worldSize: [2] }), /steps is 0; omit --world-size/);
+  });
+});
+
 describe('dryRunJob @integration', () => {
+  it("looks for an earlier job in S3 with the pod's endpoint and credentials", async () => {
+    const signatures: string[] = [];
+    await using server = createServer(({ headers }, response) => {
+      signatures.push(headers.authorization ?? '');
+      response.end('<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>');
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const env = Object.entries({
+      AWS_ENDPOINT_URL: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+      AWS_REGION: 'us-east-1',
+      AWS_ACCESS_KEY_ID: 'key-of-the-pod',
+      AWS_SECRET_ACCESS_KEY: 'secret',
+    }).map(([name, value]) => ({ name, value }));
+    const workers = { replicas: 1, template: { spec: { containers: [{ name: 'worker', env }] } } };
+    const { jobs } = manifestsOf({ workers, training: secondStage, checkpoint: { directory: 's3://bucket/training' } });
+    const { absentModel } = await dryRunJob(jobs[0]!, [], { kind: 'plan' }, new AbortController().signal);
+    assert.match(absentModel ?? '', /^job:first: no earlier job first .* in s3:\/\/bucket\/training/);
+    assert.match(signatures[0]!, /Credential=key-of-the-pod\//);
+  });
+
   it("does not resolve relative paths against the shell's directory, and suggests a fix", async () => {
     const directory = mkdtempSync(join(tmpdir(), 'hayate-test-'));
     // This file exists in the tests' working directory.

@@ -1,8 +1,17 @@
+import { isAbsolute } from 'node:path';
 import { parentPort, workerData } from 'node:worker_threads';
+import { answerOwnQuestions } from '../io/hub/rank0.ts';
+import { describeFolder } from '../models/hugging-face/folder-description.ts';
 import { allowMissingWeights } from '../models/hugging-face/from-pretrained.ts';
 import type { DryRun } from './local-job.ts';
 import { predict } from './predict.ts';
-import { DryRunError, type DryRunRequest, type PlanOptions, type Prediction } from './prediction.ts';
+import {
+  DryRunError,
+  type DryRunRequest,
+  earlierModelRequestOf,
+  type PlanOptions,
+  type Prediction,
+} from './prediction.ts';
 import { type Validation, validateJob } from './validate.ts';
 
 export type DryRunTask = { kind: 'validate' } | ({ kind: 'plan' } & PlanOptions);
@@ -13,7 +22,10 @@ export interface DryRunReports {
   plan: Prediction;
 }
 
-export type DryRunResult<Report> = { ok: true; report: Report } | { ok: false; problem: string };
+export type DryRunResult<Report> = ({ ok: true; report: Report } | { ok: false; problem: string }) & {
+  /** Why an earlier job's model, or one in S3, cannot be read here. The workers may still have it. */
+  absentModel?: string | undefined;
+};
 
 /**
  * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the
@@ -26,10 +38,12 @@ export type DryRunMessage<Report = unknown> =
 
 const post = (message: DryRunMessage) => parentPort?.postMessage(message);
 
+let absentModel: string | undefined;
+
 async function finish(result: DryRunResult<unknown>): Promise<void> {
   // The parent terminates this thread once it receives the result, so flush the program's output first.
   for (const stream of [process.stdout, process.stderr]) await new Promise((done) => stream.write('', done));
-  post({ result });
+  post({ result: { ...result, absentModel } });
 }
 
 const { request, task } = workerData as { request: DryRunRequest; task: DryRunTask };
@@ -40,6 +54,15 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
+// This thread takes the part of rank 0, because only its environment has the pod's settings for S3.
+answerOwnQuestions({
+  async describeFolder(name) {
+    const folder = await describeFolder(name, earlierModelRequestOf(request));
+    if ('problem' in folder && folder.kind !== 'invalid' && !isAbsolute(name))
+      absentModel = `${name}: ${folder.problem}`;
+    return JSON.stringify(folder);
+  },
+});
 
 try {
   await finish({ ok: true, report: task.kind === 'plan' ? await predict(run, task) : await validateJob(run) });

@@ -44,6 +44,8 @@ interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
  * @throws DryRunError
  */
 export async function predict(run: DryRun, options: PlanOptions): Promise<Prediction> {
+  if (options.scaling !== undefined && run.job.spec.training.steps === 0)
+    throw new DryRunError('the job has no update whose time could scale, since steps is 0; omit --world-size');
   const predictFor = (device: Device) =>
     predictOn(device, run, options).catch((error: unknown) => {
       throw dryRunError(run, error, caveatOf(device, error));

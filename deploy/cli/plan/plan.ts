@@ -1,3 +1,4 @@
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { CommandOf } from '../command.ts';
 import { CommandError } from '../command-error.ts';
@@ -6,6 +7,10 @@ import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
 import { clusterWarnings } from '../validate.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
+
+const volumeAdvice =
+  "hayate plan cannot read a cluster's volume. If the earlier job has succeeded there, run hayate export for it, and " +
+  'plan with that folder as the model.';
 
 /**
  * Prints whether each job fits, how long it takes, and what limits it.
@@ -28,10 +33,13 @@ export async function plan(
       isVerbose: command.verbose,
       scaling: worldSizes && { worldSizes, ranksPerNode, stepSeconds },
     };
-    const result = await dryRunJob(job, command.configuration, options, signal);
-    if (!result.ok) throw new CommandError('BadInput', result.problem);
-    const prediction = { ...result.report, warnings: [...result.report.warnings, ...clusterWarnings(job)] };
     const { checkpoint, workers } = trainingJobSpec.parse(job.object.spec);
+    const result = await dryRunJob(job, command.configuration, options, signal);
+    if (!result.ok) {
+      const mayBeOnVolume = result.absentModel?.startsWith('job:') && !isS3Url(checkpoint.directory);
+      throw new CommandError('BadInput', mayBeOnVolume ? `${result.problem}\n${volumeAdvice}` : result.problem);
+    }
+    const prediction = { ...result.report, warnings: [...result.report.warnings, ...clusterWarnings(job)] };
     const keep = checkpointsInPod(checkpoint);
     const { replicas, minReplicas = replicas } = workers;
     const briefly = { ...options, isVerbose: false, scaling: undefined };

@@ -71,6 +71,16 @@ describe('predictionLines', () => {
     );
   });
 
+  it('requests the host memory that an elastic job needs at its minimum', () => {
+    const minimum = { ...onCpu, workers: 1, ranks: 1, hostBytes: 2048 * mib };
+    assert.match(predictionLines(onCpu, 0, minimum).join('\n'), /^ {2}host {6}request 2Gi /m);
+    assert.match(predictionLines(onCpu, 0, 'no plan fits').join('\n'), /^ {2}host {6}request 1280Mi /m);
+  });
+
+  it('shows no reuse for a job without a training step', () => {
+    assert.doesNotMatch(text({ ...onCpu, steps: 0, allocatedBytes: 0, reusedBytes: 0 }), /allocated per step/);
+  });
+
   it('shows what the padding wastes', () => {
     assert.match(text({ ...onCpu, globalBatchSize: 127 }), /^ {2}padding {3}fills 1 of the 128 places .* 0\.78% /m);
   });

@@ -12,6 +12,9 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
   const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
+  // An elastic job keeps its request when it shrinks.
+  const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
+  const requestBytes = Math.max(...sizes.map(podRequestBytes));
   return [
     ...summaryLines(prediction, forecast),
     ...prediction.warnings.map((warning) => row('warning', warning)),
@@ -19,7 +22,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
     ...(padding === undefined ? [] : [row('padding', padding)]),
     row(
       'host',
-      `request ${memoryRequest(podRequestBytes(prediction))} of memory per pod, plus any data that the program keeps in memory`,
+      `request ${memoryRequest(requestBytes)} of memory per pod, plus any data that the program keeps in memory`,
     ),
     row(
       'disk',
@@ -68,6 +71,7 @@ export function detailLines(prediction: Prediction): string[] {
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
   const frozen = prediction.frozenParameters > 0 ? `, besides ${prediction.frozenParameters} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
+  const reuse = `${formatBytes(reusedBytes)} (${formatPercent(reusedBytes / allocatedBytes)}) of it reusing freed memory`;
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;
   return [
     row(
@@ -87,10 +91,7 @@ export function detailLines(prediction: Prediction): string[] {
       '',
       `· ${formatBytes(baseBytes)} for weights, optimizer state${hasGradientBuffers ? ', gradients' : ''} and constants`,
     ),
-    row(
-      '',
-      `· ${formatBytes(allocatedBytes)} allocated per step, ${formatBytes(reusedBytes)} (${formatPercent(reusedBytes / allocatedBytes)}) of it reusing freed memory`,
-    ),
+    ...(allocatedBytes > 0 ? [row('', `· ${formatBytes(allocatedBytes)} allocated per step, ${reuse}`)] : []),
     ...(prediction.memoryAccount ? [row('', `· ${describeAccount(prediction.memoryAccount)}`)] : []),
     ...(stock > peakBytes
       ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]

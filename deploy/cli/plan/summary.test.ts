@@ -35,9 +35,14 @@ describe('summaryLines', () => {
       '  update    about 12.0 s, of which 10.0 s waiting',
       '  job       about 1 h 0 min for 300 updates, plus startup, validation and checkpoints',
       '  limit     the network, at 25 Gbit/s per node (assumed; set communication.bandwidth)',
-      '            1 worker would be faster (1.5×): about 8.00 s per update with globalBatchSize: 16 and gradientAccumulationSteps: 8.',
+      '            1 worker would be faster (1.5×): about 8.00 s per update with globalBatchSize: 16, gradientAccumulationSteps: 8 and steps: 2400.',
       '  plan      Optimizer sharding',
     ]);
+  });
+
+  it('does not advise steps for a job with epochs', () => {
+    for (const length of [{ duration: { epochs: 2, steps: 600 } }, { steps: undefined }])
+      assert.match(summaryLines({ ...prediction, ...length }, forecast)[4]!, / 16 and gradientAccumulationSteps: 8\.$/);
   });
 
   it('says why it assumes a GPU', () => {

@@ -88,12 +88,18 @@ function int4Text({ computeSeconds, exposedSeconds }: Forecast, quantized: NonNu
 }
 
 function fewerPodsText(
-  { workers, globalBatchSize }: Prediction,
+  { workers, globalBatchSize, steps, duration }: Prediction,
   { computeSeconds, exposedSeconds }: Forecast,
   { pods, gradientAccumulationSteps, updateSeconds }: NonNullable<Forecast['fewerPods']>,
 ): string {
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
-  const settings = `globalBatchSize: ${(globalBatchSize * pods) / workers} and gradientAccumulationSteps: ${gradientAccumulationSteps}`;
+  const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
+  const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
+  // `steps` counts batches, so smaller ones need more steps for the same updates. `epochs` stays as it is.
+  const hasFixedSteps = steps !== undefined && duration === undefined;
+  const settings = hasFixedSteps
+    ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`
+    : `${batch} and ${accumulation}`;
   const comparison = speedup === '1.0' ? 'as fast' : `faster (${speedup}×)`;
   return `${count(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per update with ${settings}.`;
 }

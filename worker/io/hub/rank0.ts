@@ -26,10 +26,8 @@ interface Request {
 
 const channelKey = 'hayate:rank0';
 
-/** Starts a thread, and answers its questions and those of its own threads until it exits. */
-export function answeringQuestions(answers: Partial<Rank0Questions>, start: () => Worker): Worker {
-  const name = randomUUID();
-  const channel = new BroadcastChannel(name);
+function answeringChannel(answers: Partial<Rank0Questions>): BroadcastChannel {
+  const channel = new BroadcastChannel(randomUUID());
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
@@ -43,8 +41,19 @@ export function answeringQuestions(answers: Partial<Rank0Questions>, start: () =
       () => {},
     );
   });
+  return channel;
+}
+
+/** Answers the questions of this thread, and of those that it starts. */
+export function answerOwnQuestions(answers: Partial<Rank0Questions>): void {
+  setEnvironmentData(channelKey, answeringChannel(answers).name);
+}
+
+/** Starts a thread, and answers its questions and those of its own threads until it exits. */
+export function answeringQuestions(answers: Partial<Rank0Questions>, start: () => Worker): Worker {
+  const channel = answeringChannel(answers);
   // A thread inherits a copy of the environment data.
-  setEnvironmentData(channelKey, name);
+  setEnvironmentData(channelKey, channel.name);
   try {
     return start().once('exit', () => channel.close());
   } finally {
