@@ -90,8 +90,8 @@ const secondStage = {
 
 describe('hayate plan @integration', () => {
   const planOf = (training: object, options = {}) => {
-    const command = { ...options, ...manifestsOf({ workers: { replicas: 1 }, training }) };
-    return plan(command as Parameters<typeof plan>[0], {} as Terminal, new AbortController().signal);
+    const command = { files: [], json: false, ...options, ...manifestsOf({ workers: { replicas: 1 }, training }) };
+    return plan(command, {} as Terminal, new AbortController().signal);
   };
 
   it("says how to plan a stage whose model is on a cluster's volume", async () => {
