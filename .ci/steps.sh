@@ -2,7 +2,7 @@
 SKIPPED=77 # Automake's exit code for a skipped test
 # Files, because background steps add to them too.
 results=$(mktemp -d)
-touch "$results"/{counts,failures,summary,times}
+touch "$results"/{counts,failures,left-out,summary,times}
 trap 'for job in $(jobs -pr); do kill -- "-$job"; done; rm -rf "$results"' EXIT
 
 mocha_count() { awk -v word="$1" '$1 ~ /^[0-9]+$/ && $2 == word { n += $1 } END { print n + 0 }' "$log"; }
@@ -60,6 +60,12 @@ summarize() {
     awk '{ cpu[$3] += $1; wall[$3] += $2 }
       END { for (file in cpu) printf "%5d s of CPU in %5d s  %s\n", cpu[file] / 1000, wall[file] / 1000, file }' "$results/times" |
       sort -rn | sed -n 1,30p
+  fi
+  # Several tiers load the same file.
+  local left_out=$(sort -u "$results/left-out" | grep -c .)
+  if [ "$left_out" != 0 ]; then
+    echo "0 0 $left_out" >>"$results/counts"
+    echo "tests tagged @slow that were skipped: $left_out; .ci/run --slow runs them" >>"$results/summary"
   fi
   cat "$results/failures" && echo && cat "$results/summary" && echo
   awk -v seconds="$SECONDS" '{ passed += $1; failed += $2; skipped += $3 } END {

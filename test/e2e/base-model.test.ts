@@ -114,7 +114,7 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
   });
 
-  it('is no start for another stage once the base model has changed @e2e', async () => {
+  it('is no start for another stage once the base model has changed @e2e @slow', async () => {
     writeLlama(at('base'), 128, 1);
     await complete(rig, { ...lora(at('base')), jobUid: 'first', jobName: 'first', steps: 1 });
     const file = at('base/model.safetensors');
@@ -141,7 +141,7 @@ describe('a LoRA job and its base model', function () {
     await assertSameAdapter(1e-5);
   });
 
-  it('continues in a surviving pod without another download, while the Hub is down @e2e', async () => {
+  it('continues in a surviving pod without another download, while the Hub is down @e2e @slow', async () => {
     const hub = new HubServer(fixture('llama'));
     using _ = { [Symbol.dispose]: () => hub.close() };
     const env = { HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') };
@@ -198,7 +198,7 @@ describe('a LoRA job and its base model', function () {
     assert.equal(streamed.digest, stored.digest);
   }
 
-  it('trains on the same weights in bfloat16 if they pass through no state buffer @native', () =>
+  it('trains on the same weights in bfloat16 if they pass through no state buffer @native @slow', () =>
     assertSameAsFromStateBuffer({ worldSize: 2, env: xla }, 64, 1));
 
   it('does so with shards that the first of three pods reads @long', () =>

@@ -22,7 +22,7 @@ describe('resuming from checkpoints @e2e', function () {
   };
   const write = (name: string, text: string) => writeFileSync(path.join(rig.directory, name), text);
 
-  it('rejects a changed program and names the files, unless acceptChangedProgram is set', async () => {
+  it('rejects a changed program and names the files, unless acceptChangedProgram is set @slow', async () => {
     write('rate.ts', 'export const learningRate = 0.1;');
     write(
       'program.ts',
@@ -73,7 +73,7 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     assert.match(short.message, /step-2\.safetensors: it is from step 2, beyond the job's 1 steps/);
   });
 
-  it('does not retrain a finished job, and reports the same result on all ranks', async () => {
+  it('does not retrain a finished job, and reports the same result on all ranks @slow', async () => {
     const program = { program: { builtin: 'mnist' }, worldSize: 2, globalBatchSize: 16 } as const;
     await run(program);
     const [before] = rig.reports(2);

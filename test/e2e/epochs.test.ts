@@ -19,7 +19,7 @@ describe('training.epochs @e2e', function () {
     return workers[0]?.output ?? '';
   }
 
-  it('trains to the same weights as the equivalent steps, and resumes with more epochs', async () => {
+  it('trains to the same weights as the equivalent steps, and resumes with more epochs @slow', async () => {
     await run({ steps: 19, jobUid: 'uid-2' });
     const expected = rig.reports(2).map(({ weightsDigest }) => weightsDigest);
     assert.match(await run({ epochs: 3 }), /from step 0 to 19/);

@@ -22,7 +22,8 @@ describe('every example @e2e', () => {
   after(() => rm(directory, { recursive: true, force: true }));
 
   for (const example of examples) {
-    it(`runs to completion and reaches its target accuracy: ${path.basename(example)}`, async function () {
+    const tag = example.includes('digits') ? ' @slow' : '';
+    it(`runs to completion and reaches its target accuracy: ${path.basename(example)}${tag}`, async function () {
       this.timeout(240_000);
       const args = [hayate, 'run', path.join(root, example), '--json', '--directory', directory];
       const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: directory });

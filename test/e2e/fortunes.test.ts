@@ -35,7 +35,7 @@ describe('the language model example', function () {
     assert.ok(one < maxLoss && Math.abs(one - several) < 1e-4, `${one} and ${several}`);
   }
 
-  it('has the same validation loss on one and two workers with a small text @e2e', async () => {
+  it('has the same validation loss on one and two workers with a small text @e2e @slow', async () => {
     const clauses = readFileSync(path.join(root, 'LICENSE'), 'utf8').split(/[,.\n]/);
     writeFileSync(path.join(directory, 'license'), clauses.join('\n%\n'));
     await node(path.join(example, 'prepare.ts'), directory, directory);

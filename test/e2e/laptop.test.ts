@@ -101,13 +101,13 @@ describe('A machine with only 127.0.0.1, no /proc, and a symlinked temporary dir
     assert.match(await evaluate("fs.readFileSync('/proc/self/stat')").exits(1), /ENOENT/);
   });
 
-  it('trains the example with `hayate start`', async () => {
+  it('trains the example with `hayate start` @slow', async () => {
     const start = hayate('start', '--json');
     await start.exits();
     assert.match(assertExampleSucceeded(start.stdout), /^793d4b3549b9db60/);
   });
 
-  it('trains to the same weights in two concurrent clusters with `hayate run`', async () => {
+  it('trains to the same weights in two concurrent clusters with `hayate run` @slow', async () => {
     const files = [manifest('grpc', {}), manifest('auto', { communication: {} })];
     const outputs = await Promise.all(files.map((file) => hayate('run', file).exits()));
     const [first, second] = outputs.map((output) => /\b[0-9a-f]{16}\b/.exec(output)?.[0]);

@@ -52,7 +52,7 @@ describe('workers with a large state', function () {
   });
   afterEach(() => rig.close());
 
-  it('resume bitwise through a broadcast, and store frozen weights once @e2e', async () => {
+  it('resume bitwise through a broadcast, and store frozen weights once @e2e @slow', async () => {
     const job = { ...dense, parameters: { layers: 5, frozenLayers: 3, width: 1024 }, env: separateVolumes };
     await trainAndKill(rig, job, 1);
     const frozenFiles = () => globSync(inVolume('*/frozen-*')).map((file) => statSync(file).mtimeMs);
@@ -72,7 +72,7 @@ describe('workers with a large state', function () {
     assert.ok(readFileSync(path.join(rig.directory, 'model.safetensors')).equals(readFileSync(exported())));
   });
 
-  it('keep their progress if the file with the frozen weights is corrupt, and repair it @e2e', async () => {
+  it('keep their progress if the file with the frozen weights is corrupt, and repair it @e2e @slow', async () => {
     const job = { ...dense, parameters: { layers: 2, frozenLayers: 1, width: 8 } };
     await complete(rig, { ...job, steps: 2 });
     const [file] = globSync(inVolume('*/frozen-*')) as [string];

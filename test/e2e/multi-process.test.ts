@@ -117,7 +117,7 @@ describe('a multi-process worker @e2e', function () {
 });
 
 describe('a job with multi-process workers @e2e', () => {
-  it('matches the weights of single-process workers, despite a kill and a suspension', async function () {
+  it('matches the weights of single-process workers, despite a kill and a suspension @slow', async function () {
     this.timeout(480_000);
     const cluster = await freshCluster();
     const training = (batchMs: number) => ({ program: small, parameters: { batchMs }, globalBatchSize: 8, steps: 300 });

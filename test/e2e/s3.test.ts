@@ -88,7 +88,7 @@ describe('a job in S3 @e2e', function () {
     assert.deepEqual(exported, await withFile(`${model}/model.safetensors`, storage, readBytes));
   });
 
-  it('resumes an earlier job through a short outage, and never starts from step 0 in a long one', async () => {
+  it('resumes an earlier job through a short outage, and never starts from step 0 in a long one @slow', async () => {
     await outputOf(start({ steps: 10 }));
     const next = { jobUid: 'uid-2', jobName: 'next' };
     server.proxy.fail('reset', { matches: /safetensors/ });
@@ -102,7 +102,7 @@ describe('a job in S3 @e2e', function () {
     assert.match(await outputOf(worker), /resuming from the checkpoint of step 10 of job job.*wrote \S+step-20/s);
   });
 
-  it('resumes from the URL of a job in another directory', async () => {
+  it('resumes from the URL of a job in another directory @slow', async () => {
     await outputOf(start({ steps: 10 }));
     const next = { jobUid: 'uid-2', jobName: 'next', checkpointDirectory: 'checkpoints' };
     const resume = (name: string) =>

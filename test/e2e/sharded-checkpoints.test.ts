@@ -44,7 +44,7 @@ describe('workers with a sharded state @native', function () {
     assert.ok(!existsSync(damaged));
   });
 
-  it('report the shards that other pods read through rank 0 as progress of the startup', async () => {
+  it('report the shards that other pods read through rank 0 as progress of the startup @slow', async () => {
     const parameters = { layers: 2, width: 1024 };
     const job = { program: programNamed('large-state'), parameters, worldSize: 2, env, envByWorker: volumeOnRank0() };
     await complete(rig, { ...job, sharding: 'Optimizer', steps: 1 });
@@ -104,7 +104,7 @@ describe('workers with a sharded state @native', function () {
     for (const actual of [hybrid, optimizer]) assert.ok(relativeError(actual, expected) < 1e-5);
   });
 
-  it('download each value of a PyTorch file and of a checkpoint once from S3', async () => {
+  it('download each value of a PyTorch file and of a checkpoint once from S3 @slow', async () => {
     // More than one read of the file, and than one block of a shard.
     const [inputs, outputs] = [2050, 2100];
     const weight = Float32Array.from({ length: outputs * inputs }, (_, at) => at);

@@ -88,7 +88,7 @@ describe('hayate submit @e2e', function () {
     assert.deepEqual(JSON.parse(readFileSync(exported, 'utf8')).architectures, ['SmolLM3ForCausalLM']);
   });
 
-  it('survives broken connections while it submits and while it follows the job', async () => {
+  it('survives broken connections while it submits and while it follows the job @slow', async () => {
     const config = readFileSync(cluster.kubeconfigPath, 'utf8');
     const [address = '', port] = /127\.0\.0\.1:(\d+)/.exec(config) ?? [];
     const sockets: Socket[] = [];

@@ -71,7 +71,7 @@ describe('a run with validation data @e2e', function () {
     assert.ok(best.ok && best.value.step === 5, JSON.stringify(best));
   });
 
-  it('keeps the early-stopping state, the history and the best model if rank 0 and its checkpoints are lost', async () => {
+  it('keeps the early-stopping state, the history and the best model if rank 0 and its checkpoints are lost @slow', async () => {
     const job = { program, worldSize: 2, steps: 1000, parameters: { batchMs: 150 }, rejoin: true };
     const workers = start(job);
     await workers[0]?.waitForOutput(/validation after step 10/);
@@ -91,7 +91,7 @@ describe('a run with validation data @e2e', function () {
     assert.deepEqual([history?.spans.length, rig.reports(2)[0]?.best?.step], [20, 5]);
   });
 
-  it('exits within 2 s and names a rank that dies during validation', async () => {
+  it('exits within 2 s and names a rank that dies during validation @slow', async () => {
     const workers = start({ worldSize: 3, parameters: { validationDataMs: 30_000 } });
     await workers[2]?.waitForOutput(/validation samples are read again/);
     using stopwatch = new Stopwatch(workers);
@@ -103,7 +103,7 @@ describe('a run with validation data @e2e', function () {
     }
   });
 
-  it('repeats a validation that SIGTERM interrupted after resuming', async () => {
+  it('repeats a validation that SIGTERM interrupted after resuming @slow', async () => {
     const workers = start({ parameters: { validationDataMs: 3000 } });
     await workers[1]?.waitForOutput(/validation samples are read again/);
     workers[1]?.signal('SIGTERM');

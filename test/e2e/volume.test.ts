@@ -57,7 +57,7 @@ describe('persistence across pods and jobs @e2e', function () {
     );
   });
 
-  it('keeps the checkpoints of a deleted job, and warns of a setting that has no effect', async () => {
+  it('keeps the checkpoints of a deleted job, and warns of a setting that has no effect @slow', async () => {
     const passing = await train(
       'passing',
       {},

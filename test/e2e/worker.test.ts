@@ -66,7 +66,7 @@ describe('worker processes @e2e', function () {
   const undisturbedDigest = async () =>
     (reference ??= await digest({ ...pair, steps: 100, checkpointDirectory: 'undisturbed' }));
 
-  it('train mnist on four ranks, agree on every weight and exit 0', async () => {
+  it('train mnist on four ranks, agree on every weight and exit 0 @slow', async () => {
     const steps = 40;
     const workers = rig.start({ worldSize: 4, program: { builtin: 'mnist' }, globalBatchSize: 32, steps });
     await workers[0]!.waitForOutput(/engine wasm: the default/);
@@ -94,7 +94,7 @@ describe('worker processes @e2e', function () {
     assert.deepEqual(rig.checkpoints(), [`uid-1/1/step-${steps}.safetensors`]);
   });
 
-  it('exit 10 within 2 s of the death of rank 0, and name it', async () => {
+  it('exit 10 within 2 s of the death of rank 0, and name it @slow', async () => {
     const workers = rig.start(long);
     await started(workers);
     using stopwatch = new Stopwatch(workers);
@@ -123,7 +123,7 @@ describe('worker processes @e2e', function () {
     assert.equal((await workers[1]!.ended).code, 16, workers[1]!.output);
   });
 
-  it('exit 21 on the rank whose data throws, and name it on the others', async () => {
+  it('exit 21 on the rank whose data throws, and name it on the others @slow', async () => {
     const workers = rig.start({ ...long, parameters: { fault: { rank: 1, step: 4, kind: 'throw' } } });
     const [zero, one, two] = await codes(workers, [10, 21, 10]);
     assert.match(one!.termination?.message ?? '', /no batch of step 4/);
@@ -249,7 +249,7 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('resume after a kill and match the weights of an uninterrupted run', async () => {
+  it('resume after a kill and match the weights of an uninterrupted run @slow', async () => {
     const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 5, parameters: { batchMs: 20 } };
     const undisturbed = await undisturbedDigest();
     rig.clearReports();
@@ -268,7 +268,7 @@ describe('worker processes @e2e', function () {
     assert.deepEqual(new Set(rig.reports(2).map(({ weightsDigest }) => weightsDigest)), new Set([undisturbed]));
   });
 
-  it('stop at a common step on SIGTERM and resume without losing progress', async () => {
+  it('stop at a common step on SIGTERM and resume without losing progress @slow', async () => {
     const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 1000, parameters: { batchMs: 20 } };
     const undisturbed = await undisturbedDigest();
     const first = rig.start(setting);

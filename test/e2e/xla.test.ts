@@ -70,7 +70,7 @@ describe("workers on XLA's CPU plugin @native", function () {
     assert.equal(resumed.digest, uninterrupted.digest);
   });
 
-  it('neither search nor compile again if rank 0 is replaced together with its cache', async () => {
+  it('neither search nor compile again if rank 0 is replaced together with its cache @slow', async () => {
     const rejoining = { worldSize: 2, rejoin: true, sharding: 'Auto', env: xlaEnv } as const;
     const job = { ...rejoining, steps: 40, everySteps: 5, parameters: { batchMs: 50 } };
     const workers = rig.start(job);
@@ -85,7 +85,7 @@ describe("workers on XLA's CPU plugin @native", function () {
   });
 
   for (const [optimizer, tag] of [
-    ['adam', ''],
+    ['adam', ' @slow'],
     ['rmsprop', ' @long'],
   ] as const) {
     it(`keep identical weights on nodes with different cores and instruction sets: ${optimizer}${tag}`, async () => {

@@ -61,7 +61,7 @@ describe('three nodes with a separate network for the all-reduce @e2e', function
   );
 
   it(
-    'report a node that loses both networks as a lost peer',
+    'report a node that loses both networks as a lost peer @slow',
     inNamespaces(async () => {
       buildNetworks();
       const workers = await train({ timeoutSeconds: 5 });

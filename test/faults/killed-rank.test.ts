@@ -8,8 +8,11 @@ import { WorkerRig } from '../e2e/worker-group.ts';
 const kills = Number(process.env['KILLS'] ?? 10);
 const seed = Number(process.env['SEED'] ?? 1);
 
-/** The other groups are `@long`. With the default seed, they only repeat the signals and moments of these. */
-const killsInCi = 5;
+/** With the default seed, the groups after the fifth only repeat the signals and moments of the first five. */
+function tagOf(group: number): string {
+  if (group < 2) return '';
+  return group < 5 ? ' @slow' : ' @long';
+}
 
 const heartbeatTimeoutSeconds = 2;
 
@@ -46,7 +49,7 @@ describe('a rank that is killed or stopped at a random moment @e2e', function ()
     const victim = sample.victim % worldSize;
     const { line, maxMs } = moments[moment];
     const delayMs = Math.round((sample.percent * maxMs) / 100);
-    const tag = index < killsInCi ? '' : ' @long';
+    const tag = tagOf(index);
     it(`is named by all others, which exit in time: ${signal}, rank ${victim} of ${worldSize}, ${moment} for ${delayMs} ms${tag}`, async () => {
       const workers = rig.start({ worldSize, steps, everySteps: 5, heartbeatTimeoutSeconds, parameters: { batchMs } });
       await Promise.all(workers.map((worker) => worker.waitForOutput(moments.connecting.line)));

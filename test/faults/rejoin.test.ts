@@ -18,7 +18,7 @@ describe('a group whose failed workers are replaced @e2e', function () {
     for (const { ended } of workers) assert.equal((await ended).code, 0, outputs(workers));
   };
 
-  it('survives a silent worker and then the loss of rank 0 during that recovery, and fences the former', async () => {
+  it('survives a silent worker and then the loss of rank 0 during that recovery, and fences the former @slow', async () => {
     const job = { program, worldSize: 3, steps: 60 };
     const slow = {
       ...job,

@@ -159,7 +159,7 @@ describe('a job that resumes @e2e', function () {
     );
   }
 
-  it('continues correctly, warns or refuses after one random change', async () => {
+  it('continues correctly, warns or refuses after one random change @slow', async () => {
     const property = fc.asyncProperty(fc.constantFrom(...Object.keys(changes)), fc.boolean(), check);
     const always = ['the batch size and accumulation', 'the size of the data', 'a bit of the checkpoint', 'a shape'];
     const examples = always.map((name): [string, boolean] => [name, false]);
@@ -201,7 +201,7 @@ describe('a job that resumes @e2e', function () {
     assert.partialDeepStrictEqual(await split.run({ worldSize: 2, attempt: 2 }), { code: 0, report: { step: 20 } });
   });
 
-  it('keeps the commit of its base model when the branch moves, and refuses another base for its adapter', async () => {
+  it('keeps the commit of its base model when the branch moves, and refuses another base for its adapter @slow', async () => {
     await using lora = new Job();
     cpSync(llama, lora.path('base'), { recursive: true });
     writeFileSync(lora.path('data.txt'), 'the quick brown fox jumps over the lazy dog.\n'.repeat(40));

@@ -55,7 +55,7 @@ describe('a job that is sharded in two levels, with accumulation', function () {
 
   it('resumes to the same weights after a rank is killed @long', () => assertResumes(hybrid, [kill(3)]));
 
-  it('resumes to the same weights with Int4 and bfloat16 arithmetic @native', () =>
+  it('resumes to the same weights with Int4 and bfloat16 arithmetic @native @slow', () =>
     assertResumes({ ...hybrid, quantization: 'Int4', precision: 'BFloat16' }, [kill(3)]));
 
   const variants: Record<string, WorkerGroupOptions> = {

@@ -17,7 +17,7 @@ describe('training.maxSkippedSteps', function () {
 
   for (const [tag, fault, options] of [
     ['@long', 'nan', { algorithm: 'TwoShot', env: { HAYATE_ENGINE: 'wasm' } }],
-    ['@native', 'infiniteLoss', { env: { XDG_CACHE_HOME, HAYATE_ENGINE: 'xla' } }],
+    ['@native @slow', 'infiniteLoss', { env: { XDG_CACHE_HOME, HAYATE_ENGINE: 'xla' } }],
   ] satisfies [string, string, WorkerGroupOptions][]) {
     it(`skips a window on all ranks if one has a non-finite batch, and resumes exactly: ${fault} ${tag}`, async () => {
       const common = { ...options, program, worldSize: 2, everySteps: 2 };

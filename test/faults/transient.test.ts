@@ -38,7 +38,7 @@ describe('an unreliable data source @e2e', function () {
   });
   afterEach(() => cluster.remove());
 
-  it('restarts the job after a connection reset, and fails it if the server stays away', async () => {
+  it('restarts the job after a connection reset, and fails it if the server stays away @slow', async () => {
     let requests = 0;
     const server = createServer((_, response) => (requests++ === 0 ? response.destroy() : response.end()));
     await once(server.listen(0, '127.0.0.1').unref(), 'listening');
@@ -53,7 +53,7 @@ describe('an unreliable data source @e2e', function () {
     assert.deepEqual(await outcomeOf('away'), ['Failed', 'dataFailed after 12', 'dataFailed after 12']);
   });
 
-  it('is named in the status if it makes one rank a straggler late in the run', async () => {
+  it('is named in the status if it makes one rank a straggler late in the run @slow', async () => {
     await createJob(cluster, faultyJob('job', { parameters: { fault: 'slow', at: 50, batchMs: 10 } }));
     const conditionOf = ({ status }: TrainingJob) => status?.conditions?.find(({ reason }) => reason === 'SlowData');
     const condition = conditionOf(await waitForJob(cluster, 'job', (job) => conditionOf(job) !== undefined, 120_000));

@@ -68,10 +68,10 @@ const shardings = {
 } as const;
 
 /** These have both GPUs, experts, and quantized weights and gradients. The other combinations are `@long`. */
-const quick = new Set([
-  'qwen3_moe with full training and Full for h200',
-  'mistral with QLoRA and Hybrid for a100',
-  'qwen3 with full training and Hybrid in 4 bits for h200',
+const tags = new Map([
+  ['qwen3_moe with full training and Full for h200', ''],
+  ['mistral with QLoRA and Hybrid for a100', ''],
+  ['qwen3 with full training and Hybrid in 4 bits for h200', ' @slow'],
 ]);
 
 const settings = { device: 'gpu', precision: 'bfloat16' } as const;
@@ -149,7 +149,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
           // LoRA adapts linear layers, and a ResNet has none.
           if (type === 'resnet' && method !== 'full training') continue;
           const title = `${type} with ${method} and ${sharding} for ${gpu.name}`;
-          it(`needs no more than the estimate: ${title}${quick.has(title) ? '' : ' @long'}`, async () => {
+          it(`needs no more than the estimate: ${title}${tags.get(title) ?? ' @long'}`, async () => {
             const program = defineTraining({
               model: (tf) => fromConfig({ model_type: type, ...config }).build(tf, { ...options, ...changes }),
               loss: 'sparseSoftmaxCrossEntropy',

@@ -93,7 +93,7 @@ describe('dashboard queries @e2e', () => {
   });
 });
 
-describe('dashboards and alerts over a real run @e2e', function () {
+describe('dashboards and alerts over a real run @e2e @slow', function () {
   this.timeout(1_200_000);
   let directory: string;
   let monitored: MonitoredCluster | undefined;

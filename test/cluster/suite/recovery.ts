@@ -104,7 +104,7 @@ describe('A job with persistent checkpoints', () => {
   it('replaces only rank 0 after it is killed', () =>
     restarts('killed', ['w0-a2', 'w1-a1'], () => killContainer('killed-w0-a1')));
 
-  it('replaces only a pod that is deleted', () =>
+  it('replaces only a pod that is deleted @slow', () =>
     restarts('deleted', ['w0-a1', 'w1-a2'], () => kubectl('delete', 'pod', 'deleted-w1-a1')));
 
   it('resumes from the latest checkpoint after a suspension', () =>
@@ -117,7 +117,8 @@ describe('A job with persistent checkpoints', () => {
       await suspend(false);
     }));
 
-  it('is unaffected by a kubelet restart', () => continues('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
+  it('is unaffected by a kubelet restart @slow', () =>
+    continues('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
 
   it('is unaffected by an operator failover', () =>
     continues('led', async () => {

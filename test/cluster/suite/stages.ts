@@ -25,6 +25,8 @@ function onTestNode(file: string, endpoint: string): object {
     job.spec.training.parameters.prompts = [];
     job.spec.workers.replicas = 1;
   }
+  // A tiny model takes longer to optimize than to train.
+  if (published === undefined) worker.env.push({ name: 'XLA_FLAGS', value: '--xla_backend_optimization_level=0' });
   return job;
 }
 

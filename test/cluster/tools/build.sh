@@ -28,16 +28,15 @@ tar -C "$image" -cf "$target/pause.tar" .
 # in the compiler, no debug information and no inlining outside the standard library save about 40 % of it.
 export CGO_ENABLED=0 GOGC=400 GOMEMLIMIT=3GiB
 fast=('-gcflags=all=-dwarf=false -l' -gcflags=std=-dwarf=false)
-compile() { # DIRECTORY PACKAGE [LINKER FLAG...]; the package `tool` means all tools in go.mod
-  go build -C "$1" -mod=readonly -buildvcs=false -trimpath "${fast[@]}" -ldflags "-s -w ${*:3}" -o "$target/" "$2" &
+compile() { # PACKAGE [LINKER FLAG...]; the package `tool` means all tools in go.mod
+  go build -C kubernetes -mod=readonly -buildvcs=false -trimpath "${fast[@]}" -ldflags "-s -w ${*:2}" -o "$target/" "$1" &
   wait $! # runs in the background so that the EXIT trap can kill the compiler
 }
 version=$(go list -C kubernetes -m -f '{{.Version}}' k8s.io/kubernetes)
 IFS=v. read -r _ major minor _ <<<"$version"
 package=k8s.io/component-base/version
-compile kubernetes tool -X $package.gitVersion="$version" -X $package.gitMajor="$major" -X $package.gitMinor="$minor"
-compile kubernetes ./coredns
+compile tool -X $package.gitVersion="$version" -X $package.gitMajor="$major" -X $package.gitMinor="$minor"
+mv "$target/server" "$target/etcd"
+compile ./coredns
 kueue=$(go list -C kubernetes -m -f '{{.Dir}}' sigs.k8s.io/kueue)
 cp -r --no-preserve=mode "$kueue/config/components/crd/bases" "$target/kueue-crds"
-compile etcd tool
-mv "$target/server" "$target/etcd"

@@ -220,12 +220,12 @@ describe('splitting the global batch over ranks, accumulation steps and validati
     describe('Hybrid', () => testSharding('Hybrid', 'host'));
     describe('Full', () => testSharding('Full', 'device'));
 
-    it('gives the results of one rank for random programs', () => checkRandomShardings(1));
+    it('gives the results of one rank for random programs @slow', () => checkRandomShardings(1));
     it('gives them for 90 programs @long', () => checkRandomShardings(30)).timeout(1_800_000);
-    it('meets the budgets of random programs', () => checkRandomBudgets(1));
+    it('meets the budgets of random programs @slow', () => checkRandomBudgets(1));
     it('meets them for 20 programs @long', () => checkRandomBudgets(20)).timeout(1_800_000);
 
-    it('cuts slow completions only with Full, says so, and releases the other ranks', async () => {
+    it('cuts slow completions only with Full, says so, and releases the other ranks @slow', async () => {
       const job: Job = { program: 'languageModel', samples: 12, updates: 2, clockReadSeconds: 25 };
       const whole = await train(job);
       const sharded = await train({ ...job, ...shardings.Full, engine: 'xla' });

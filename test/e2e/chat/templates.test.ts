@@ -417,9 +417,10 @@ describe("TRL's chat templates", function () {
     }
   });
 
-  for (const [numRuns, tag] of [
-    [2, '@e2e'],
-    [40, '@long'],
+  for (const [numRuns, stride, tag] of [
+    [2, 10, 'for every tenth template @e2e'],
+    [2, 1, '@e2e @slow'],
+    [40, 1, '@long'],
   ] as const)
     it(`train each turn of ${numRuns} random chats once, after its prompt and up to a stop token ${tag}`, async () => {
       const library = install();
@@ -430,6 +431,7 @@ describe("TRL's chat templates", function () {
       const problems: string[] = [];
       try {
         for (const [seed, name] of names.entries()) {
+          if (seed % stride !== 0) continue;
           const source = readFileSync(join(templates, `${name}.jinja`), 'utf8');
           const tokenizer = await tokenizerFor(join(folder, name), source);
           const values = fc.sample(fc.tuple(json.object, json.value), { numRuns, seed });

@@ -29,7 +29,7 @@ describe('workers on emulated GPUs', function () {
   const dense = { program: programNamed('accumulating'), globalBatchSize: 12, everySteps: 8, steps: 24 };
 
   for (const sharding of ['None', 'Optimizer', 'Hybrid', 'Full'] as const) {
-    const tags = sharding === 'Hybrid' ? '@sanitized @long' : '@long';
+    const tags = sharding === 'Hybrid' ? '@sanitized @slow @long' : '@long';
     it(`train to the weights of one CPU rank on 2 × 2 ranks: ${sharding} ${tags}`, async () => {
       await complete(rig, await rig.onGpus({ ...dense, ...twoByTwo, sharding }));
       await assertWeightsOfCpus({ ...dense, worldSize: 1 }, 1e-5);

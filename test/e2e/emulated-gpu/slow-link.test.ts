@@ -12,7 +12,7 @@ describe('exposed communication on emulated GPUs with a slow link @native', func
   const steps = 12;
   const jobs = {
     'Int4 between two pods': { sharding: 'Optimizer', quantization: 'Int4' },
-    'Hybrid within one pod': { sharding: 'Hybrid', processesPerWorker: 2, envByWorker: [] },
+    'Hybrid within one pod @slow': { sharding: 'Hybrid', processesPerWorker: 2, envByWorker: [] },
   } as const;
 
   for (const [name, job] of Object.entries(jobs)) {

@@ -134,7 +134,7 @@ export default defineTraining({
     }
   });
 
-  it('installs XLA without a compiler or headers, and then trains with it by default', async function () {
+  it('installs XLA without a compiler or headers, and then trains with it by default @slow', async function () {
     if (!existsSync(path.join(directory, 'moons'))) skipTest(this, 'the package is not installed');
     const [bin, cache] = [path.join(directory, 'bin'), path.join(directory, 'cache')];
     mkdirSync(bin);

@@ -113,7 +113,7 @@ describe('communication.quantization', function () {
     assert.ok(Math.abs(loss / exact.reports[0]!.loss! - 1) < 0.01);
   });
 
-  it('reports the rounding error of the gradients @native', async () => {
+  it('reports the rounding error of the gradients @native @slow', async () => {
     const workers = rig.start({ ...small, parameters: { fault: { rank: 1, step: 6, kind: 'hang' } } });
     await workers[0]!.waitForOutput(/wrote \S+step-4\./);
     const { text } = await workers[0]!.get('/metrics');
@@ -124,7 +124,7 @@ describe('communication.quantization', function () {
 
   const withNaN = { ...small, worldSize: 3, parameters: { fault: { rank: 1, step: 5, kind: 'nan' } } };
 
-  it('skips an update on all pods if one micro-batch of one rank has NaN @native', async () => {
+  it('skips an update on all pods if one micro-batch of one rank has NaN @native @slow', async () => {
     const { workers, reports } = await complete(rig, { ...withNaN, maxSkippedSteps: 1 });
     assert.match(workers[0]!.output, /skipped step 8 \(1 of at most 1\)/);
     assert.ok(Number.isFinite(reports[0]!.loss));

@@ -1,10 +1,21 @@
 // `.ci/run` makes every mocha process load this file.
 import { appendFileSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { type Context, Runnable } from 'mocha';
+import { type Context, Runnable, Suite, type Test } from 'mocha';
 
 const root = path.resolve(import.meta.dirname, '../../..');
-const { HAYATE_TEST_TIMES: times, HAYATE_TEST_TIMEOUT_FACTOR: factor } = process.env;
+const { HAYATE_TEST_TIMES: times, HAYATE_TEST_TIMEOUT_FACTOR: factor, HAYATE_TEST_LEFT_OUT: leftOut } = process.env;
+
+// Tests tagged @slow are listed in this file instead of run. Mocha takes only one --grep, which selects the tier.
+if (leftOut !== undefined) {
+  const addTest = Reflect.get(Suite.prototype, 'addTest');
+  Suite.prototype.addTest = function (this: Suite, test: Test) {
+    const title = `${this.fullTitle()} ${test.title}`;
+    if (!title.includes('@slow')) return addTest.call(this, test);
+    appendFileSync(leftOut, `${title}\n`);
+    return this;
+  };
+}
 
 // Unlike mocha's --timeout, this also extends the timeouts that tests set themselves.
 if (factor !== undefined) {

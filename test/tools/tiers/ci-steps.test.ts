@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { fileURLToPath } from 'node:url';
 
 const library = path.resolve(import.meta.dirname, '../../../.ci/steps.sh');
 const ci = (steps: string) =>
@@ -12,6 +15,22 @@ describe('CI steps', () => {
     assert.match(stdout, /^cluster .* s {2}SKIPPED$/m);
     assert.match(stdout, /^6 passed, 0 failed, 3 skipped$/m);
     assert.equal(status, 0);
+  });
+
+  it('leave out slow tests and the hooks of their suites, and count each of them once', () => {
+    using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-ci-'));
+    const file = path.join(folder.path, 'sample.cjs');
+    const sample = `const fail = () => { throw new Error('ran'); };
+      it('quick', () => {});
+      it('variant @slow', fail);
+      describe('suite @slow', () => { before(fail); it('inner', fail); });`;
+    writeFileSync(file, sample);
+    const mocha = fileURLToPath(import.meta.resolve('mocha/bin/mocha.js'));
+    const hooks = path.join(import.meta.dirname, 'ci-hooks.ts');
+    const command = `"${process.execPath}" "${mocha}" --require "${hooks}" "${file}"`;
+    const setup = 'unset MOCHA_OPTIONS HAYATE_TEST_TIMES; export HAYATE_TEST_LEFT_OUT=$results/left-out';
+    const { stdout } = ci(`${setup}; step first '${command}'; step second '${command}'`);
+    assert.match(stdout, /^tests tagged @slow that were skipped: 2;[^]*^4 passed, 0 failed, 2 skipped$/m);
   });
 
   it('continue after a failure, and fail at the end', () => {
