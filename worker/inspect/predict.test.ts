@@ -39,9 +39,11 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const training = { program: { builtin }, parameters, globalBatchSize: 2, steps: 1, precision };
     const spec = trainingJobSpec.parse({ workers: { replicas: 2 }, training, ...fields });
     const job = { name: 'job', namespace: 'default', spec };
-    const env = { ...process.env, HAYATE_ENGINE: undefined, ...variables };
+    // XLA is hidden by default, so that `npm test` has the same result whether or not it is installed.
+    const env = { ...process.env, HAYATE_ENGINE: undefined, XDG_CACHE_HOME: folder, ...variables };
     return { job, cwd: folder, volume: folder, env, onRunning() {}, onActivity() {} };
   }
+  const withXla = { XDG_CACHE_HOME: process.env['XDG_CACHE_HOME'] };
   const qlora = { quantization: 'nf4', lora: { rank: 1, targetModules: ['o_proj'] } };
 
   for (const [builtin, model] of [
@@ -88,19 +90,20 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   });
 
   it('accepts what needs XLA if the CPU plugin is installed @native', async () => {
-    const { warnings } = await validateJob(jobOf('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }));
+    const { warnings } = await validateJob(
+      jobOf('causal-lm', 'qwen3', qlora, { memory: { sharding: 'Full' } }, withXla),
+    );
     assert.deepEqual(warnings, []);
   });
 
   it('estimates what needs XLA on a machine without it, and says that it cannot run there', async () => {
-    const withoutXla = { XDG_CACHE_HOME: folder };
-    const validate = (more: object, fields: object, variables: object) =>
+    const validate = (more: object, fields: object, variables = {}) =>
       validateJob(jobOf('causal-lm', 'qwen3', more, fields, variables));
     for (const [more, fields] of [
       [qlora, {}],
       [{}, { memory: { sharding: 'Full' } }],
     ] as const) {
-      const { warnings } = await validate(more, fields, withoutXla);
+      const { warnings } = await validate(more, fields);
       assert.match(
         warnings.join(),
         /cannot run on this machine yet: .* needs the XLA engine; run `hayate install cpu`/,
@@ -116,8 +119,9 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
       assert.match(warnings.join(), /^engine wasm ignores training\.precision .* communication\.gradientPrecision/);
   });
 
-  it('says which of the plans that it lists need shared storage, if the job has none', async () => {
-    const { tradeOff } = await predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }), { isVerbose: true });
+  it('says which of the plans that it lists need shared storage, if the job has none @native', async () => {
+    const run = jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, {}, withXla);
+    const { tradeOff } = await predict(run, { isVerbose: true });
     const descriptions = tradeOff!.plans.map(({ description }) => description);
     assert.doesNotMatch(descriptions[0]!, /shared storage/);
     assert.match(descriptions.at(-1)!, /Full.*; needs shared storage$/);
@@ -127,7 +131,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const planWithin = (budget?: string) => {
       // The smallest plan is fully sharded, which needs shared storage.
       const fields = { memory: { budget }, checkpoint: { directory: 's3://bucket/training' } };
-      const run = jobOf('causal-lm', 'gemma4', { sequenceLength: 32 }, fields);
+      const run = jobOf('causal-lm', 'gemma4', { sequenceLength: 32 }, fields, withXla);
       run.job.spec.training.globalBatchSize = 32;
       return predict(run, { isVerbose: budget === undefined });
     };
@@ -156,7 +160,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     const forecastOn = async (bandwidth: string, nodeSelector = {}) => {
       const workers = { replicas: 2, resourceName: 'nvidia.com/gpu', template: { spec: { nodeSelector } } };
       const fields = { workers, communication: { bandwidth } };
-      return await predict(jobOf('causal-lm', 'qwen3', {}, fields, { XDG_CACHE_HOME: folder }), {});
+      return await predict(jobOf('causal-lm', 'qwen3', {}, fields), {});
     };
     assert.partialDeepStrictEqual(await forecastOn('1Mbit/s'), {
       gpu: { name: 'h100', isAssumed: true },
@@ -174,7 +178,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
   it("applies HAYATE_GPU_MEMORY_LIMIT_MIB, and warns of a budget above the GPU's capacity", async () => {
     const planWith = (limit: string | undefined, budget?: string) => {
       const fields = { workers: { replicas: 1, resourceName: 'nvidia.com/gpu' }, memory: { budget } };
-      const variables = { XDG_CACHE_HOME: folder, HAYATE_GPU_MEMORY_LIMIT_MIB: limit };
+      const variables = { HAYATE_GPU_MEMORY_LIMIT_MIB: limit };
       return predict(jobOf('causal-lm', 'qwen3', { sequenceLength: 8 }, fields, variables), {});
     };
     const limited = await planWith('4096');
@@ -186,7 +190,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
 
   it('counts each frozen parameter once, whether it is quantized or shared', async () => {
     const workers = { replicas: 1, resourceName: 'nvidia.com/gpu' };
-    const prediction = await predict(jobOf('dpo', 'qwen3', qlora, { workers }, { XDG_CACHE_HOME: folder }), {});
+    const prediction = await predict(jobOf('dpo', 'qwen3', qlora, { workers }), {});
     const stored = Object.values(await readSafetensors(fixture('qwen3/model.safetensors')));
     assert.equal(prediction.parameters, 2 * (24 + 8));
     assert.equal(
