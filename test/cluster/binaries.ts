@@ -4,7 +4,6 @@ import { once } from 'node:events';
 import { existsSync, globSync, mkdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { withLock } from '@hayate/worker/engine/install/lock.ts';
-import { UnavailableError } from './requirements.ts';
 
 const tools = path.join(import.meta.dirname, 'tools');
 
@@ -24,7 +23,7 @@ export async function nodeBinaries(cache: string, signal: AbortSignal, log: (lin
     mkdirSync(partial, { recursive: true });
     const child = spawn(path.join(tools, 'build.sh'), [partial], { stdio: ['ignore', 'inherit', 'inherit'], signal });
     const [code] = (await once(child, 'exit')) as [number | null];
-    if (code !== 0) throw new UnavailableError('The node binaries could not be built; see the output above.');
+    if (code !== 0) throw new Error('The node binaries could not be built; see the output above.');
     renameSync(partial, directory);
   };
   await withLock(`cluster-${path.basename(directory)}`, build, () => log('Waiting for another process to build them.'));

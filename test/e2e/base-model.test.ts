@@ -114,7 +114,7 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
   });
 
-  it('is no start for another stage once the base model has changed @e2e @slow', async () => {
+  it('is no start for another stage once the base model has changed @e2e', async () => {
     writeLlama(at('base'), 128, 1);
     await complete(rig, { ...lora(at('base')), jobUid: 'first', jobName: 'first', steps: 1 });
     const file = at('base/model.safetensors');

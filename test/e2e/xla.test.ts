@@ -17,7 +17,7 @@ const executablesOf = ({ output }: WorkerProcess) => /(\d+) compiled, (\d+) from
 describe("workers on XLA's CPU plugin @native", function () {
   this.timeout(180_000);
   let rig: WorkerRig;
-  /** Has the installed plugin and an empty compilation cache. */
+  /** Has the installed plugin, an empty compilation cache and no XLA_FLAGS: these tests need LLVM's optimizations. */
   let xlaEnv: Record<string, string>;
 
   before(function () {
@@ -85,7 +85,7 @@ describe("workers on XLA's CPU plugin @native", function () {
   });
 
   for (const [optimizer, tag] of [
-    ['adam', ' @slow'],
+    ['adam', ''],
     ['rmsprop', ' @long'],
   ] as const) {
     it(`keep identical weights on nodes with different cores and instruction sets: ${optimizer}${tag}`, async () => {

@@ -72,7 +72,7 @@ function withTokenizer(model: string): string {
   return folder;
 }
 
-describe('stages, against PEFT and transformers @e2e', function () {
+describe('stages, against PEFT and transformers @e2e @slow', function () {
   this.timeout(600_000);
   useFolders();
   let python: ChildProcess;
