@@ -17,7 +17,7 @@ export async function nodeBinaries(cache: string, signal: AbortSignal, log: (lin
   const directory = path.join(cache, hash.digest('hex').slice(0, 16));
   const build = async () => {
     if (existsSync(directory)) return;
-    log('Building Kubernetes, etcd, CoreDNS, Helm and Kueue, once: about ten minutes on two cores.');
+    log('Building Kubernetes, etcd, CoreDNS, Helm and Kueue, once: 10 to 20 minutes on two cores.');
     const partial = `${directory}.partial`;
     rmSync(partial, { recursive: true, force: true });
     mkdirSync(partial, { recursive: true });

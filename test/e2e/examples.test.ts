@@ -9,7 +9,7 @@ import { assertExampleSucceeded } from './outcomes.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 const hayate = path.join(root, 'deploy/cli/hayate.js');
-/** Order matters: one example starts from the weights of another. laptop.test.ts runs mnist.yaml. */
+/** Order matters: one example starts from the weights of another. `npm start` runs mnist.yaml. */
 const examples = globSync('deploy/examples/*.yaml', { cwd: root, exclude: ['**/mnist.yaml'] }).toSorted();
 
 describe('every example @e2e', () => {
