@@ -24,7 +24,7 @@ export interface SizeFacts {
 }
 
 /** The scheduler needs this long to try all pods. */
-const minPatienceMs = 5000;
+export const minPatienceMs = 5000;
 /** How long pods that are being deleted may take to free their nodes. */
 const shortPatienceMs = 10_000;
 /** How long a new job waits for its nodes, and the shortest wait before a job grows. */

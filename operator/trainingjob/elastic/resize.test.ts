@@ -247,6 +247,15 @@ describe('an elastic job', () => {
     );
   });
 
+  it('uses a node that is added in a queue just when it would shrink', () => {
+    const pool = new Pool(3, { scheduling: { queueName: 'gpus' } });
+    pool.kueue = new SimulatedKueue();
+    pool.advance(100);
+    pool.setNode(3, true);
+    pool.advance(1200);
+    assert.equal(pool.status.workers?.summary, '4/4');
+  });
+
   it('records no growth if a new node brings no quota, and asks only once', () => {
     const pool = new Pool(4, { scheduling: { queueName: 'gpus' } });
     pool.kueue = new SimulatedKueue();

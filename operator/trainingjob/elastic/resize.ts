@@ -14,8 +14,8 @@ import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
 import type { Observed } from '../observe.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
-import { decideSize, type SizeChange, sizeInsteadOf } from './decide.ts';
-import { exclusionAfter, hasEphemeralCheckpoints, sizeFacts } from './facts.ts';
+import { decideSize, minPatienceMs, type SizeChange, sizeInsteadOf } from './decide.ts';
+import { exclusionAfter, hasEphemeralCheckpoints, nodeCapacityOf, sizeFacts, usesKueue } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
@@ -49,9 +49,20 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, admitted: nu
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
   // The name includes the size, so that the delay starts again when the target changes, but not when its length does.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
-  const leftMs = decision.afterMs + observed.timeLeft(timer, 0);
+  const delayLeftMs = decision.afterMs + observed.timeLeft(timer, 0);
+  const settlingMs = decision.state === 'Short' ? nodesSettleInMs(observed, decision) : 0;
+  const leftMs = Math.max(delayLeftMs, settlingMs);
   if (leftMs > 0) return waking(report(plan), leftMs);
   return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(observed, job, decision));
+}
+
+/**
+ * A job in a queue does not shrink before the scheduler has tried a new node. It would record a capacity that includes
+ * the node, and so never grow onto it.
+ */
+function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
+  if (!usesKueue(observed.status)) return 0;
+  return Math.min(afterMs, minPatienceMs) + observed.timeLeft(`Capacity ${nodeCapacityOf(observed)}`, 0);
 }
 
 /** Whether the job is about to train on the pods that it has, so that it need not yield them. */
