@@ -210,7 +210,11 @@ function defineCommands(program: Command) {
           "type of the weights (default: float32, or with --merge the base model's)",
         ).choices(['float32', 'bfloat16', 'float16'] as const),
       )
-      .option('--base-model <dir>', 'folder or s3:// URL of the base model, if it has moved since training', string)
+      .option(
+        '--base-model <model>',
+        'folder, s3:// URL or Hub name of the base model, if it has moved since training',
+        string,
+      )
       .option('--output <dir>', 'parent of the exported directory', string, '.')
       .option('--overwrite', 'replace the files of an earlier export', false)
       .option('--best', 'export the best checkpoint; requires periodic validation', false)

@@ -12,9 +12,9 @@ import { DataServer } from '../../worker/data/testing/data-server.ts';
 import { fixture as dataFixture, tarOf } from '../../worker/data/testing/shards.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { readWeights } from '../../worker/models/files/read-weights.ts';
-import { openStateDict } from '../../worker/models/hugging-face/load-weights.ts';
 import { openRepository } from '../../worker/models/hugging-face/repository.ts';
 import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
+import { openStateDict } from '../../worker/models/hugging-face/weight-files.ts';
 
 const map = () => ({ x: Float32Array.of(0) });
 const tokens = { dtype: 'uint16', sequenceLength: 2 } as const;

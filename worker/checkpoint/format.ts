@@ -168,16 +168,19 @@ function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata, refere
   return header;
 }
 
-/** Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. */
+/**
+ * Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. A tensor needs
+ * `storedBytes` unless its `storedType` is F32, which is the default, or has 16 bits.
+ */
 export function safetensorsHeader(
-  tensors: readonly (TensorSpec & { storedType?: 'F32' | 'BF16' | 'F16' })[],
+  tensors: readonly (TensorSpec & { storedType?: string; storedBytes?: number })[],
   metadata: Readonly<Record<string, string>>,
 ): Buffer<ArrayBuffer> {
   let end = 0;
   const entries = tensors.map((tensor) => {
     const { storedType: dtype = 'F32' } = tensor;
     const start = end;
-    end += totalBytes([tensor]) / (dtype === 'F32' ? 1 : 2);
+    end += tensor.storedBytes ?? totalBytes([tensor]) / (dtype === 'F32' ? 1 : 2);
     return `,${JSON.stringify(tensor.name)}:${JSON.stringify({ dtype, shape: tensor.shape, data_offsets: [start, end] })}`;
   });
   const json = Buffer.from(`{"__metadata__":${JSON.stringify(metadata)}${entries.join('')}}`);

@@ -113,6 +113,8 @@ export const identitySchema = z.object({
   encodingVersion: z.int().optional(),
   /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
+  /** Set instead if no frozen weight is read from the base model, but the export copies tensors from these files. */
+  copiedFiles: z.array(baseFile).max(10_000).optional(),
   /** The name of a built-in program, or empty. */
   builtin: text,
   /** The source files of a module. */

@@ -3,9 +3,7 @@ import { floatsIn, type StateLayout, specOf } from '../checkpoint/state-buffer.t
 import { shardElements } from '../communication/schedule/sharding.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts';
-import { initialWeightsSource } from '../models/files/initial-weights.ts';
-import { isWorthReferring } from '../models/hugging-face/base-model.ts';
-import type { TrainingProgram } from '../program/define.ts';
+import { frozenBaseWeights, isWorthReferring } from '../models/hugging-face/base-model.ts';
 
 /*
  * The frozen weights that checkpoints leave to the base model are not in the state buffer. They go from its files to
@@ -17,19 +15,10 @@ export interface BaseWeight extends TensorSpec {
   isBfloat16: boolean;
 }
 
-/** The names of the weights that a new job will leave to its base model, as far as its config tells. */
-export function expectedBaseWeights(
-  { program, parameters }: { program: TrainingProgram; parameters: unknown },
-  { pretrained }: SavedModel,
-  layout: StateLayout,
-): Set<string> {
-  if (initialWeightsSource(program, parameters, {}) !== undefined) return new Set();
-  if (pretrained?.source === undefined || !isWorthReferring(pretrained, layout)) return new Set();
-  const hasAdapter = pretrained.source.adapter !== undefined;
-  const unchanged = pretrained.weights.filter(
-    ({ role, isMerged }) => !isMerged && (role === 'backbone' || (role === 'saved' && !hasAdapter)),
-  );
-  return new Set(unchanged.map(({ name }) => name)).intersection(new Set(layout.frozen?.map(({ name }) => name)));
+/** The names of the weights that a new job will leave to its base model. */
+export function expectedBaseWeights({ pretrained }: SavedModel, layout: StateLayout): Set<string> {
+  if (pretrained === undefined || !isWorthReferring(pretrained, layout)) return new Set();
+  return new Set(frozenBaseWeights(pretrained, layout).map(({ name }) => name));
 }
 
 /** Enough to keep eight threads busy, and to make the barriers between the rounds negligible. */

@@ -206,7 +206,7 @@ export async function planTraining(
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,
-    baseWeights: expectedBaseWeights(request, model, initializers),
+    baseWeights: expectedBaseWeights(model, initializers),
     model,
     objective,
     ...(validation &&

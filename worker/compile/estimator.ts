@@ -144,10 +144,10 @@ export class Estimator {
 
   #stateBytes(kind: ShardingKind): number {
     if (!this.#stateHostBytes.has(kind)) {
-      const { request, traces, machine } = this.#builder;
+      const { traces, machine } = this.#builder;
       const initializers = stateInitializers(traces.training, traces.optimizer);
       const sharding = plannedSharding(traces.training.graph, kind, machine);
-      const baseWeights = expectedBaseWeights(request, traces.training.described.model, initializers);
+      const baseWeights = expectedBaseWeights(traces.training.described.model, initializers);
       this.#stateHostBytes.set(kind, stateHostBytes({ initializers, sharding, baseWeights }, machine));
     }
     return this.#stateHostBytes.get(kind)!;

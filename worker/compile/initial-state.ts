@@ -27,7 +27,8 @@ export function stateInitializers(
     })),
   );
   const frozen = described.frozen.map(({ data, ...spec }) => ({ ...spec, initialization: initializationOf(data) }));
-  return { tensors, frozen };
+  const carried = described.model.pretrained?.carried?.map((spec) => ({ ...spec, initialization: 0 })) ?? [];
+  return { tensors, frozen: [...frozen, ...carried] };
 }
 
 /**

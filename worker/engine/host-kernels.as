@@ -8,6 +8,21 @@ export function fromBfloat16(halves: usize, values: usize, count: u32): void {
     v128.store(values, i32x4.shl(v128.load16x4_u(halves), 16));
 }
 
+/** The largest of `count` halves, after each pair of them was masked with `mask`. `count` is a multiple of 16. */
+export function largestMasked(halves: usize, count: u32, mask: i32): i32 {
+  const masks = i32x4.splat(mask);
+  let even = i32x4.splat(0);
+  let odd = even;
+  for (const end = halves + 2 * count; halves < end; halves += 32) {
+    even = i16x8.max_u(even, v128.and(v128.load(halves), masks));
+    odd = i16x8.max_u(odd, v128.and(v128.load(halves, 16), masks));
+  }
+  let largest = i16x8.max_u(even, odd);
+  largest = i16x8.max_u(largest, i64x2.shr_u(largest, 32));
+  largest = i16x8.max_u(largest, i32x4.shr_u(largest, 16));
+  return max(i16x8.extract_lane_u(largest, 0), i16x8.extract_lane_u(largest, 4));
+}
+
 /** V8 builds a vector constant anew in each iteration, which takes longer than the arithmetic. This hides it. */
 export let opaqueZero = 0;
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { addLowRank, type HalfType, roundToHalves, widenBfloat16 } from './host-kernels.ts';
+import { addLowRank, areFinite, type HalfType, roundToHalves, widenBfloat16 } from './host-kernels.ts';
 
 const floatsOf = (words: ArrayLike<number>) => new Float32Array(Uint32Array.from(words).buffer);
 
@@ -8,6 +8,22 @@ const valuesOf: Record<HalfType, (halves: Uint16Array) => number[]> = {
   bfloat16: (halves) => [...floatsOf(Array.from(halves, (half) => half * 0x1_0000))],
   float16: (halves) => [...new Float16Array(halves.buffer)],
 };
+
+describe('areFinite', () => {
+  it('agrees with Number.isFinite for a value at any place, in float32 and in bfloat16', () => {
+    const lengths = fc.integer({ min: 1, max: 20_000 });
+    // The lower half of the other values has the bits of a NaN.
+    const otherWord = 0x3f80_ffff;
+    const words = fc.oneof(fc.nat(0xffff_ffff), fc.constantFrom(0x7f80_0000, 0xff80_0000, 0x7f80_0001, 0x7f7f_ffff));
+    const property = fc.property(lengths, fc.nat(), words, (length, place, word) => {
+      const all = new Uint32Array(length).fill(otherWord).with(place % length, word);
+      assert.equal(areFinite(floatsOf(all)), floatsOf(all).every(Number.isFinite));
+      const halves = Uint16Array.from(all, (each) => each >>> 16);
+      assert.equal(areFinite(halves), valuesOf.bfloat16(halves).every(Number.isFinite));
+    });
+    fc.assert(property);
+  });
+});
 
 describe('rounding to 16 bits', () => {
   // Every upper half, with lower halves on both sides of the ties of both types.

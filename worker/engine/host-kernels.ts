@@ -13,6 +13,7 @@ type TransposeTile = (source: number, rows: number, columns: number, pitchBytes:
 interface Kernels {
   memory: { buffer: ArrayBuffer; grow: (pages: number) => void };
   fromBfloat16: (halves: number, values: number, count: number) => void;
+  largestMasked: (halves: number, count: number, mask: number) => number;
   randomBits: (values: number, bits: number, count: number, seed: number) => void;
   toBfloat16: Round;
   toFloat16: Round;
@@ -70,6 +71,25 @@ export function widenBfloat16(
     target.set(floats.subarray(0, part.length), first);
   }
   return target.subarray(0, halves.length);
+}
+
+/** The exponent of a bfloat16, which is also the upper half of a float32. An infinity or a NaN has all these bits. */
+const exponentBits = 0x7f80;
+const scannedHalves = 8192;
+
+/** Whether no value is NaN or infinite. A Uint16Array holds the bits of bfloat16 values. */
+export function areFinite(values: Float32Array | Uint16Array): boolean {
+  const kernels = kernelsWith(2 * scannedHalves);
+  const tile = new Uint16Array(kernels.memory.buffer, 0, scannedHalves);
+  const halves = new Uint16Array(values.buffer, values.byteOffset, values.byteLength / 2);
+  const mask = values instanceof Uint16Array ? exponentBits * 0x1_0001 : exponentBits << 16;
+  for (let first = 0; first < halves.length; first += scannedHalves) {
+    const part = halves.subarray(first, first + scannedHalves);
+    tile.set(part);
+    tile.fill(0, part.length);
+    if (kernels.largestMasked(0, scannedHalves, mask) === exponentBits) return false;
+  }
+  return true;
 }
 
 export type HalfType = 'bfloat16' | 'float16';

@@ -227,7 +227,7 @@ async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session
     addLayerNameToErrors(model);
     const origins = weightOrigins(model);
     checkQuantization(origins, request.fusedAttention === true);
-    const describe = describeModel(model, origins);
+    const describe = describeModel(model, origins, request);
     const weights = Map.groupBy(weightsOf(model), ({ val }) => origins.get(val.dataId)?.name);
     const recording = new Recording(backend, origins);
     const unfusedLayers = new Set<string>();

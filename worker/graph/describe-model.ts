@@ -2,6 +2,8 @@ import { muteTfjsWarnings } from '../engine/capture/quiet.ts';
 import { nf4Shape } from '../engine/nf4.ts';
 import type { LayersModel } from '../engine/tf.ts';
 import { quantizedWeight } from '../engine/tfjs/large-weights.ts';
+import type { TrainingProgram } from '../program/define.ts';
+import { initialWeightsSource, withNewWeights } from '../program/pretrained.ts';
 import type { Variable } from './graph.ts';
 import { leafLayers, weightsOf } from './layers.ts';
 import type { WeightOrigin } from './recording.ts';
@@ -19,9 +21,10 @@ export interface DescribedModel {
  * Reads the model's topology and initial weights, so it must be called before the model runs. The returned function
  * takes the graph's variables, treats all other weights as frozen, and builds the description for checkpoints.
  */
-export function describeModel(
+export function describeModel<P>(
   model: LayersModel,
   origins: ReadonlyMap<object, WeightOrigin>,
+  { program, parameters }: { program: TrainingProgram<P>; parameters: P },
 ): (variables: readonly Variable[]) => DescribedModel {
   using _quiet = muteTfjsWarnings();
   const topology = model.toJSON(undefined, false) as Record<string, unknown>;
@@ -39,7 +42,9 @@ export function describeModel(
       },
     ];
   });
-  const pretrained = pretrainedParts(model).info;
+  let pretrained = pretrainedParts(model).info;
+  if (pretrained && initialWeightsSource(program, parameters, { pretrained }) !== pretrained.source?.name)
+    pretrained = withNewWeights(pretrained);
   const distinct = [...new Map(all.map((weight) => [weight.name, weight])).values()];
   return (variables) => {
     const changed = new Set(variables.map(({ name }) => name));

@@ -9,9 +9,11 @@ import { needsExample } from '../graph/loss/objective.ts';
 import { isS3 } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { S3Error } from '../io/storage/s3-client.ts';
-import { initialWeightsSource, matchMessages } from '../models/files/initial-weights.ts';
+import { matchMessages } from '../models/files/initial-weights.ts';
+import { checkListedWeights } from '../models/hugging-face/load-weights.ts';
 import { matchPretrainedWeights, type WeightSourceContext } from '../models/pretrained-weights.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
+import { initialWeightsSource } from '../program/pretrained.ts';
 
 /** Result of checking a program's data and initial weights. */
 export interface InputCheck {
@@ -81,6 +83,7 @@ async function checkWeights(
   const pretrained = source === model.pretrained?.source?.name ? model.pretrained.source : undefined;
   const onHub = [pretrained, pretrained?.adapter].flatMap((each) => (each?.commit === undefined ? [] : each.name));
   if (onHub.length > 0) {
+    await checkListedWeights(model.pretrained!, initializers);
     const message = `rank 0 will load the weights of ${onHub.join(' and ')} from the Hugging Face Hub or its cache`;
     return { skipped, initialWeights: [message] };
   }

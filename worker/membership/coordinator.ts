@@ -45,10 +45,15 @@ export interface CoordinatorOptions {
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
   /** See `Member.pinRevision`. By default, every proposal is accepted. */
   pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
-  /** See `Member.describeFolder`. Must not reject. */
+  /** See `Member.describeModel`. Must not reject. */
   describeFolder?: ((name: string) => Promise<string>) | undefined;
+  /** See `Member.describeModel`. Must not reject. */
+  listWeights?: ((request: string) => Promise<string>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
+
+/** What a member can ask rank 0 about the files of a model. */
+export type ModelQuestion = 'describeFolder' | 'listWeights';
 
 /** The coordinator's outbound side of a member connection. */
 interface Connection {
@@ -104,7 +109,8 @@ export class Coordinator {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
       fetchExecutable: (call) => void this.#fetchExecutable(call),
-      describeFolder: (call) => void this.#describeFolder(call),
+      describeFolder: (call) => void this.#describeModel('describeFolder', call),
+      listWeights: (call) => void this.#describeModel('listWeights', call),
       pinRevision: ({ request }, callback) =>
         void this.#pinRevision(request).then((pinned) => callback(null, pinned), callback),
     };
@@ -281,11 +287,11 @@ export class Coordinator {
     return { hello, name, commit: (await this.#options.pinRevision?.(name, commit)) ?? commit };
   }
 
-  async #describeFolder(call: FetchCall<FolderRequest>): Promise<void> {
+  async #describeModel(question: ModelQuestion, call: FetchCall<FolderRequest>): Promise<void> {
     call.on('error', () => {});
-    const { describeFolder } = this.#options;
-    if (!this.#isOfAttempt(call.request.hello) || describeFolder === undefined) return refuse(call, 'models');
-    await stream(call, [Buffer.from(await describeFolder(call.request.name))]);
+    const answer = this.#options[question];
+    if (!this.#isOfAttempt(call.request.hello) || answer === undefined) return refuse(call, 'models');
+    await stream(call, [Buffer.from(await answer(call.request.name))]);
     call.end();
   }
 

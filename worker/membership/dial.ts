@@ -3,7 +3,7 @@ import type * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
 import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
-import type { Coordinator } from './coordinator.ts';
+import type { Coordinator, ModelQuestion } from './coordinator.ts';
 import {
   type Chunk,
   ControlClient,
@@ -21,7 +21,7 @@ export interface Link {
   fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
   /** Empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
-  describeFolder: (request: FolderRequest) => Promise<Uint8Array>;
+  describeModel: (question: ModelQuestion, request: FolderRequest) => Promise<Uint8Array>;
   pinRevision: (request: Revision) => Promise<Revision>;
   close: () => void;
 }
@@ -41,7 +41,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
     send: end.receive,
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
-    describeFolder: () => Promise.reject(new Error('rank 0 reads folders itself')),
+    describeModel: () => Promise.reject(new Error('rank 0 reads models itself')),
     pinRevision: () => Promise.reject(new Error('rank 0 pins revisions itself')),
     close: () => end.lost('ended'),
   };
@@ -80,7 +80,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     },
     fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
     fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
-    describeFolder: (request) => collect(client.describeFolder(request), 'model folder', maxFolderBytes),
+    describeModel: (question, request) => collect(client[question](request), 'model folder', maxFolderBytes),
     pinRevision: (request) =>
       new Promise((resolve, reject) =>
         client.pinRevision(request, (error, pinned) => (error ? reject(error) : resolve(pinned))),

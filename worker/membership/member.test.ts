@@ -32,7 +32,7 @@ function withFakeRank0() {
       if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
     },
     fetchState: () => assert.fail('unexpected fetchState'),
-    describeFolder: () => assert.fail(),
+    describeModel: () => assert.fail(),
     pinRevision: () => assert.fail(),
     fetchExecutable: async () => Uint8Array.of(1),
     close: () => {},

@@ -3,6 +3,7 @@ import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { linkCheckMs } from './blame.ts';
 import type { CoordinatorMessage } from './channel.ts';
+import type { ModelQuestion } from './coordinator.ts';
 import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
@@ -132,10 +133,10 @@ export class Member {
     return (await this.orEnd(link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
   }
 
-  /** Resolves to rank 0's description of a model's folder, as JSON. */
-  async describeFolder(name: string): Promise<string> {
+  /** Resolves to rank 0's description of a model's folder or of its weights, as JSON. */
+  async describeModel(question: ModelQuestion, name: string): Promise<string> {
     const link = await this.#joined.promise;
-    const reading = link.describeFolder({ hello: this.#options.hello, name }).catch(({ message }: Error) => {
+    const reading = link.describeModel(question, { hello: this.#options.hello, name }).catch(({ message }: Error) => {
       throw new MembershipError('peerLost', `could not fetch the files of ${name} from rank 0: ${message}`, 0);
     });
     return new TextDecoder().decode(await this.orEnd(reading));

@@ -243,7 +243,7 @@ describe('membership over gRPC', () => {
     const first = members[1]!.member.done({ step: 5, weightsDigest: 'w' }).then(() => {
       completed = true;
     });
-    await members[2]!.member.describeFolder('any').catch(() => {});
+    await members[2]!.member.describeModel('describeFolder', 'any').catch(() => {});
     assert.equal(completed, false);
     await Promise.all([first, ...[0, 2].map((r) => members[r]!.member.done({ step: 5, weightsDigest: 'w' }))]);
     assert.equal(completed, true);

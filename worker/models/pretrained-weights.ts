@@ -9,7 +9,7 @@ import { matchWeights, type WeightMatch } from './files/initial-weights.ts';
 import { matchQuantized } from './files/quantized-weights.ts';
 import { readWeights } from './files/read-weights.ts';
 import { baseOpener } from './hugging-face/base-model.ts';
-import { matchStateDict, openAdapter, openStateDict, unusedAdapter } from './hugging-face/load-weights.ts';
+import { matchInitialWeights } from './hugging-face/load-weights.ts';
 import type { DownloadProgress } from './hugging-face/repository.ts';
 import { isOfExperts, isOfRouter } from './hugging-face/state-dict.ts';
 
@@ -45,21 +45,15 @@ export async function matchPretrainedWeights(
   { weights, pretrained }: SavedModel,
   onDownload?: (progress: DownloadProgress) => void,
 ): Promise<WeightMatch> {
+  if (pretrained?.source?.name === source)
+    return { ...(await matchInitialWeights(pretrained, layout)), origin: describeOrigin(pretrained.source) };
   const quantized = quantizedShapes(pretrained);
-  if (pretrained?.source?.name === source) {
-    const stateDict = await openStateDict(pretrained.source);
-    const adapter = await openAdapter(pretrained);
-    const match = (each: StateLayout) => matchStateDict(source, each, pretrained, stateDict, adapter);
-    const found = await matchQuantized(layout, quantized, match);
-    const unused = [...found.unused, ...(await unusedAdapter(pretrained.source))];
-    return { ...found, unused, origin: describeOrigin(pretrained.source) };
-  }
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
   // Those of a checkpoint may be quantized already.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
-  return await matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
+  return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }
 
 function describeOrigin({ adapter, ...base }: PretrainedSource): string {

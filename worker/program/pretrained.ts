@@ -1,3 +1,16 @@
+import { z } from 'zod';
+import { callProgram } from '../errors/program-error.ts';
+import type { TrainingProgram } from './define.ts';
+
+export const dtypes = ['float32', 'bfloat16', 'float16'] as const;
+export type Dtype = (typeof dtypes)[number];
+
+/**
+ * Where a weight has its initial values from: unchanged from the files of the `base` model, changed or provided by the
+ * `adapter` that training starts from, or from neither, as a `new` head has. A table that was only resized is unchanged.
+ */
+export type Origin = 'base' | 'adapter' | 'new';
+
 /** How a weight is stored in a PyTorch state dict. */
 export interface WeightMapping {
   /** The name in Hayate's checkpoints. */
@@ -8,11 +21,11 @@ export interface WeightMapping {
    * Other `keys` that a file may have instead. In these, `*` stands for each index of the first axis, as for experts.
    */
   otherKeys?: readonly (readonly string[])[];
-  /**
-   * The keys in an adapter's file, which are never renamed, of a module that is `saved` or of experts that are merged.
-   */
+  /** The names of the PyTorch parameters, which an adapter's file uses. Default: `keys`. */
   adapterKeys?: readonly string[];
-  /** The size of that axis for each key, if there are several. */
+  /** For a stack of experts that is merged, the keys of the matrices A and B in the adapter's file. */
+  updateKeys?: readonly string[];
+  /** The size of the output axis for each key, if there are several. */
   units?: readonly number[];
   /**
    * PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. PEFT
@@ -22,9 +35,11 @@ export interface WeightMapping {
   layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved';
   /**
    * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than theirs, and an `adapter`
-   * is never in them. A LoRA adapter's file has all but the `backbone`, including the modules that are `saved` in full.
+   * is never in them. LoRA freezes the `backbone`, and trains the modules that are `saved` in full.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
+  /** Read it with {@link originOf}. */
+  origin?: Origin;
   /** For an adapter, the key of the weight that it updates, or the `name` of a stack of experts or a router. */
   adapts?: string;
   /** For a low-rank matrix, its alpha / rank if that differs from the adapter's default. */
@@ -37,12 +52,21 @@ export interface WeightMapping {
   wasQuantized?: boolean;
   /** The key to load instead, for an output head that is tied in the pretrained model but not in this one. */
   tiedTo?: string;
+  /** The second key of a weight that the pretrained model ties, such as the head's for the embedding. */
+  tiedKey?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
   /**
    * Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`, or that of a stack of experts.
    */
   quantized?: readonly number[];
+}
+
+/** Without a listing of the files, as in a checkpoint of 0.5 or a plan from config.json alone, the role tells. */
+export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
+  if (origin !== undefined) return origin;
+  if (isMerged) return 'adapter';
+  return role === 'backbone' || role === 'saved' ? 'base' : 'new';
 }
 
 /** Where the files of a model or an adapter are. */
@@ -73,14 +97,18 @@ export interface InitialAdapter {
   /** The stacks of experts and the routers. Unlike in `lora`, `targetModules` does not select stacks. */
   targetParameters: string[];
   modulesToSave: string[];
+  /** Whether a tied output head shares what the adapter trains of the embedding. */
+  ensuresWeightTying: boolean;
 }
+
+/** The tokens whose rows are trained in each table. */
+export type TrainableTokens = Record<'embedding' | 'head', readonly number[]>;
 
 export interface AdapterSource extends ModelLocation {
   lora: InitialAdapter;
   /** See {@link Lineage.baseFiles}. */
   baseFiles?: Lineage['baseFiles'];
-  /** The tokens whose rows it has trained. */
-  tokenIds: readonly number[];
+  tokenIds: TrainableTokens;
 }
 
 /** The weights that training starts from: a whole model, and perhaps a LoRA adapter for it. */
@@ -92,8 +120,9 @@ export interface PretrainedSource extends ModelLocation {
 export interface Lineage {
   /** The model on the Hub that the first stage started from. */
   base?: ModelLocation | undefined;
-  /** The dtype of the first stage's model. */
-  dtype?: unknown;
+  /** The {@link StoredDtypes} of the first stage's model, if the export has another dtype. */
+  dtype?: Dtype | undefined;
+  otherDtypes?: StoredDtypes['others'] | undefined;
   /** Set in an adapter that was trained with QLoRA. */
   quantization?: 'nf4' | undefined;
   /** Set in an adapter whose base model is a folder, which unlike a commit can change: its files of weights. */
@@ -102,14 +131,31 @@ export interface Lineage {
 
 export const lineageKey = '_hayate';
 
-export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage => config[lineageKey] ?? {};
+const lineageSchema = z.object({
+  base: z.object({ name: z.string(), commit: z.string().optional() }).optional().catch(undefined),
+  dtype: z.enum(dtypes).optional().catch(undefined),
+  otherDtypes: z.record(z.string(), z.enum(dtypes)).optional().catch(undefined),
+  quantization: z.literal('nf4').optional().catch(undefined),
+  baseFiles: z
+    .array(z.object({ name: z.string(), sha256: z.string() }))
+    .optional()
+    .catch(undefined),
+});
 
-/**
- * Whether the default export is a LoRA adapter. It is merged instead if its base is the model of an earlier job, which
- * a later job of that name replaces.
- */
-export function exportsAdapter({ adapterConfig, source }: PretrainedInfo): boolean {
-  return adapterConfig !== undefined && source?.job === undefined;
+export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
+  lineageSchema.safeParse(config[lineageKey]).data ?? {};
+
+/** The dtypes of the weights in a model's files. */
+export interface StoredDtypes {
+  /** The dtype of most values. */
+  usual: Dtype;
+  /** By the name of the weight. For example, Qwen3.5 keeps `A_log` in float32. */
+  others: Readonly<Record<string, Dtype>>;
+}
+
+/** Whether the default export is a LoRA adapter. It is merged if the frozen weights come from no base model. */
+export function exportsAdapter({ adapterConfig, weights }: PretrainedInfo): boolean {
+  return adapterConfig !== undefined && weights.every((each) => each.role !== 'backbone' || originOf(each) !== 'new');
 }
 
 /** The model on the Hub that this one is derived from, perhaps through earlier jobs. */
@@ -123,7 +169,7 @@ export interface PretrainedInfo {
   source: PretrainedSource | undefined;
   /** The size of the source's weight files, if it is known. */
   weightsBytes?: number | undefined;
-  /** Set if `vocab_size` may exceed the rows of the source's embeddings, because tokens were added. */
+  /** Set if `vocab_size` may differ from the rows of the source's embeddings, for added tokens or an adapter. */
   growsEmbeddings?: boolean;
   config: Readonly<Record<string, unknown>>;
   /** PEFT's adapter_config.json. */
@@ -133,8 +179,32 @@ export interface PretrainedInfo {
   adapterModules?: { adapted: readonly string[]; saved: readonly string[] } | undefined;
   /** See `Architecture.unusedModules`. */
   unusedModules?: readonly string[] | undefined;
+  /** Undefined if the files were not listed. */
+  dtypes?: StoredDtypes | undefined;
+  /** The files with the tensors that an export copies, such as a vision tower. Undefined if they were not listed. */
+  copiedFrom?: readonly string[] | undefined;
+  /**
+   * The adapter's tensors for the modules that an export copies, by their keys in its file. The state holds them as
+   * frozen weights of no layer, so that an export does not depend on that file.
+   */
+  carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
+}
+
+/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if its function throws. */
+export function initialWeightsSource<P>(
+  { initialWeights: source }: TrainingProgram<P>,
+  parameters: P,
+  { pretrained }: { pretrained?: PretrainedInfo | undefined },
+): string | undefined {
+  const given = callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
+  return given ?? pretrained?.source?.name;
+}
+
+/** Describes a model whose weights are random or come from `initialWeights`, and not from its source. */
+export function withNewWeights({ weights, carried: _, ...info }: PretrainedInfo): PretrainedInfo {
+  return { ...info, weights: weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
 /** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
@@ -84,14 +85,18 @@ function progressLines(job: string, terminal: Terminal): (transfer: Transfer) =>
 /** Undefined if `--base-model` is absent, or if the export reads it. */
 function whyBaseIsUnused(model: Model['model'], request: CommandOf<'export'>): string | undefined {
   if (request.baseModel === undefined) return undefined;
-  if (model.base === undefined) return 'the checkpoint has all its weights';
+  const readsBase = describeExport(model, request) === undefined ? model.base?.tensors.length : model.base;
+  if (!readsBase) return 'the checkpoint has all its weights';
   const isAdapter = describeExport(model, request) === 'LoRA adapter';
   return isAdapter ? 'only the adapter was exported; use --merge to export the whole model' : undefined;
 }
 
-function baseLocation(folder: string | undefined, { cwd }: Terminal) {
-  if (folder === undefined) return undefined;
-  return { name: isS3Url(folder) ? folder : resolve(cwd, folder) };
+/** As in transformers, `owner/name` is a model on the Hub unless such a folder exists. */
+function baseLocation(given: string | undefined, { cwd }: Terminal) {
+  if (given === undefined) return undefined;
+  const folder = resolve(cwd, given);
+  const isOnHub = /^\w[\w.-]*\/\w[\w.-]*$/.test(given) && !existsSync(folder);
+  return { name: isS3Url(given) || isOnHub ? given : folder };
 }
 
 /** Opens the latest models of a local run or of a job on a cluster. */

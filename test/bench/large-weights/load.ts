@@ -10,7 +10,7 @@ import { xlaSettings } from '../../../worker/engine/choose-engine.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
 import { digestBaseFiles } from '../../../worker/models/hugging-face/base-model.ts';
 import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
-import { fetchWeights } from '../../../worker/models/hugging-face/load-weights.ts';
+import { fetchWeights } from '../../../worker/models/hugging-face/weight-files.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { BaseWeights } from '../../../worker/rank/compute/base-weights.ts';
 

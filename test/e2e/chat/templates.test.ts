@@ -14,6 +14,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import * as fc from 'fast-check';
+import { safetensorsHeader } from '../../../worker/checkpoint/format.ts';
 import { withoutGenerationTags } from '../../../worker/data/text/chat-template.ts';
 import { Encoder, labelBit } from '../../../worker/data/text/encode.ts';
 import { compileJinja } from '../../../worker/data/text/jinja.ts';
@@ -163,7 +164,7 @@ async function tokenizerFor(folder: string, source: string): Promise<Tokenizer> 
   };
   mkdirSync(folder);
   for (const [name, json] of Object.entries(files)) writeFileSync(join(folder, `${name}.json`), JSON.stringify(json));
-  writeFileSync(join(folder, 'model.safetensors'), '');
+  writeFileSync(join(folder, 'model.safetensors'), safetensorsHeader([], {}));
   return (await fromPretrained(folder)).tokenizer;
 }
 

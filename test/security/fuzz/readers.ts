@@ -16,9 +16,9 @@ import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
 import { readModel } from '../../../worker/models/files/read-model.ts';
 import { readWeights } from '../../../worker/models/files/read-weights.ts';
 import type { StreamedTensor } from '../../../worker/models/files/source-tensor.ts';
-import { openStateDict } from '../../../worker/models/hugging-face/load-weights.ts';
 import { openRepository } from '../../../worker/models/hugging-face/repository.ts';
 import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
+import { openStateDict } from '../../../worker/models/hugging-face/weight-files.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { binaryMutation, jsonMutation, type Mutation } from './mutations.ts';
 

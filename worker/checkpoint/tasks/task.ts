@@ -3,13 +3,14 @@ import { crc32 } from 'node:zlib';
 import { type Fill, initializeTensor } from '../../engine/fill.ts';
 import {
   addLowRank,
+  areFinite,
   type HalfType,
   type LowRankUpdate,
   roundToHalves,
   widenBfloat16,
 } from '../../engine/host-kernels.ts';
 import { dequantizeNf4, quantizeNf4 } from '../../engine/nf4.ts';
-import { allFinite, type Floats } from '../../engine/tensor.ts';
+import type { Floats } from '../../engine/tensor.ts';
 import { transposeMatrix } from '../../engine/transpose.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { type Piece, placePiece } from '../pieces.ts';
@@ -93,7 +94,7 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
     case 'roundToHalves':
       return roundInPlace(tensor.data, task);
     case 'allFinite':
-      return allFinite(data);
+      return areFinite(data);
     case 'fill':
       return void initializeTensor(data, task.fill, rangeOf(tensor).first);
     case 'convert':

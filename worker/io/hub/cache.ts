@@ -19,6 +19,9 @@ export interface HubFile {
   oid: string;
 }
 
+/** huggingface_hub ignores this folder of a repository, and deletes it with the repository. */
+const notesFolder = '.hayate';
+
 /**
  * One model in the cache of huggingface_hub (https://huggingface.co/docs/huggingface_hub/guides/manage-cache). If the
  * cache is read-only, as in a worker pod, new files go to the temporary directory. Every entry appears by a rename, so
@@ -65,6 +68,16 @@ export class HubCache {
     if (!file.name.endsWith('.safetensors')) await createOnce(this.#writable(blob), Date.now, download);
     else if (!existsSync(this.#writable(blob))) await download();
     return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
+  }
+
+  /** The path of a note that {@link addNote} has written. */
+  findNote(name: string): string | undefined {
+    return this.#existing(notesFolder, name)[0];
+  }
+
+  /** Keeps a fact about a commit, so that the fact is known while the Hub is unavailable. */
+  async addNote(name: string, text: string): Promise<void> {
+    await this.#create(join(notesFolder, name), (path) => writeFile(path, text, { flush: true }));
   }
 
   #existing(...parts: string[]): string[] {

@@ -114,17 +114,30 @@ export class HubClient {
   }
 
   /** Streams a file of a model. */
-  async *download(
-    commit: string,
-    name: string,
-    onBytes: (bytes: number) => void,
-    maxBytes = Infinity,
-  ): AsyncGenerator<Uint8Array> {
-    try {
-      for await (const chunk of this.file(commit, name, () => {}).stream(0, maxBytes)) {
-        yield chunk;
-        onBytes(chunk.length);
+  async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
+    for await (const chunk of this.#stream(this.file(commit, name, () => {}))) {
+      yield chunk;
+      onBytes(chunk.length);
+    }
+  }
+
+  /** Opens a file of a model without downloading it. `read` fills its target with one range request. */
+  openRanges(commit: string, { name, bytes }: HubFile) {
+    const file = this.file(commit, name, () => {});
+    const read = async (offset: number, target: Uint8Array) => {
+      let filled = 0;
+      for await (const chunk of this.#stream(file, offset, Math.min(bytes, offset + target.length))) {
+        target.set(chunk, filled);
+        filled += chunk.length;
       }
+      return filled;
+    };
+    return { bytes, read };
+  }
+
+  async *#stream(file: HttpFile, start?: number, end?: number): AsyncGenerator<Uint8Array> {
+    try {
+      yield* file.stream(start, end);
     } catch (error) {
       // The Hub lists the files of a gated model for everyone.
       if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;

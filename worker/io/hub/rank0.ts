@@ -16,6 +16,8 @@ export interface Rank0Questions {
   pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
   /** Returns the JSON of `describeFolder` in hugging-face/folder-description.ts. */
   describeFolder: (name: string) => Promise<string>;
+  /** Takes and returns the JSON of `answerListWeights` in hugging-face/weight-files.ts. */
+  listWeights: (request: string) => Promise<string>;
 }
 
 interface Request {

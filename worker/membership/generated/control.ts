@@ -85,7 +85,7 @@ export interface FolderRequest {
   readonly hello:
     | Hello
     | undefined;
-  /** job:NAME, an s3:// URL or an absolute path */
+  /** For DescribeFolder: job:NAME, an s3:// URL or an absolute path. For ListWeights: the location, as JSON. */
   readonly name: string;
 }
 
@@ -3294,6 +3294,16 @@ export const ControlService = {
     responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
     responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
+  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
+  listWeights: {
+    path: "/hayate.membership.v1.Control/ListWeights" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: FolderRequest): Buffer => Buffer.from(FolderRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): FolderRequest => FolderRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
@@ -3313,6 +3323,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   pinRevision: handleUnaryCall<Revision, Revision>;
   /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
   describeFolder: handleServerStreamingCall<FolderRequest, Chunk>;
+  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
+  listWeights: handleServerStreamingCall<FolderRequest, Chunk>;
 }
 
 export interface ControlClient extends Client {
@@ -3356,6 +3368,9 @@ export interface ControlClient extends Client {
     metadata?: Metadata,
     options?: Partial<CallOptions>,
   ): ClientReadableStream<Chunk>;
+  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
+  listWeights(request: FolderRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  listWeights(request: FolderRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
 }
 
 export const ControlClient = makeGenericClientConstructor(

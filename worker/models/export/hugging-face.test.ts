@@ -156,7 +156,7 @@ describe('a merged export', function () {
     rmSync(join(folder, 'base'), { recursive: true });
     const write = (merges: boolean) =>
       writeModel(join(folder, 'out'), model, ['huggingface'], defaultStorage, { merge: merges });
-    await assert.rejects(write(true), /copies the unused weights of \S+base, but .* export where that model is/);
+    await assert.rejects(write(true), /the weights that the export copies are in \S+base, but .* --base-model/);
     await write(false);
   });
 

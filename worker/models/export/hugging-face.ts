@@ -5,32 +5,38 @@ import { namesOf } from '../../checkpoint/frozen.ts';
 import { roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
-import { isS3 } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import {
   copiedFiles,
+  type Dtype,
+  dtypes,
   exportsAdapter,
   hubBaseOf,
   type Lineage,
   lineageKey,
   lineageOf,
+  type Origin,
+  originOf,
   type PretrainedInfo,
   type WeightMapping,
 } from '../../program/pretrained.ts';
 import { listNames } from '../files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../files/layers-format.ts';
+import { isFloatType, withoutFile } from '../files/read-weights.ts';
 import { loadTensor, type ModelTensor } from '../files/source-tensor.ts';
 import { buffered, type LowRank, lowRanksOf, partOf, transposed, withRows } from '../files/weight-edits.ts';
-import { openStateDict } from '../hugging-face/load-weights.ts';
+import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
+import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
+import { baseOpener } from '../hugging-face/base-model.ts';
+import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
 import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
 import { type DownloadProgress, maxBytesOf } from '../hugging-face/repository.ts';
-import { isPassedOn, mayPassOnWeights, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { copiesTensors, stateDictEntries } from '../hugging-face/state-dict.ts';
 import { modelCard, modelCardName } from './model-card.ts';
 import {
-  type Dtype,
   type ExportedTensor,
-  exportDtypes,
   indexName,
   type SafetensorsOptions,
   safetensorsFile,
@@ -47,8 +53,7 @@ export function isReplaced(name: string): boolean {
 
 /** Whether `folder` holds the base model of `model`, and `model` is a LoRA adapter or lacks weights that it has. */
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
-  const isPartial =
-    pretrained !== undefined && (pretrained.adapterConfig !== undefined || mayPassOnWeights(pretrained));
+  const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
   if (base === undefined || !isAbsolute(base)) return false;
   try {
@@ -78,8 +83,10 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
     throw new StorageError('unusable', `the model has no Hugging Face format, because ${problem}; omit ${flag}`);
   }
   const pretrained = model.layers.pretrained!;
-  const defaultDtype = given.merge ? baseDtypeOf(pretrained) : undefined;
-  const options = { ...given, dtype: given.dtype ?? defaultDtype ?? 'float32' };
+  const baseDtype = baseDtypeOf(pretrained);
+  const dtype = given.dtype ?? (given.merge ? baseDtype : undefined) ?? 'float32';
+  const keepsDtypes = dtype === baseDtype;
+  const options = { ...given, dtype, keepsDtypes, convertsCopies: given.dtype !== undefined && !keepsDtypes };
   const isAdapter = exportsAdapter(pretrained) && !given.merge;
   const copies = Object.entries(pretrained.files)
     // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
@@ -95,7 +102,13 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
   ];
 }
 
-type ResolvedOptions = HuggingFaceOptions & { dtype: Dtype };
+interface ResolvedOptions extends HuggingFaceOptions {
+  dtype: Dtype;
+  /** Whether `dtype` is that of the base model. Each tensor then has the dtype that it has there. */
+  keepsDtypes: boolean;
+  /** Whether the user has asked for another dtype, which also applies to the tensors that are copied. */
+  convertsCopies: boolean;
+}
 
 /** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
 const floatSetting =
@@ -107,11 +120,22 @@ function jsonFile(name: string, value: unknown): ModelFile {
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 
-/** The dtype of the model that the first stage started from. A multimodal model may name it only in `text_config`. */
-function baseDtypeOf({ config }: PretrainedInfo): Dtype | undefined {
+/** If the files were not listed, as for random weights or a checkpoint of 0.5, only the config names a dtype. */
+function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
   const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
-  return exportDtypes.find((dtype) => dtype === named);
+  return listed?.usual ?? dtypes.find((dtype) => dtype === named);
+}
+
+/** The origin of a weight's present values, which alone decides what each kind of export does with the weight. */
+function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => Origin | 'trained' {
+  const referenced = new Set(namesOf(base?.tensors ?? []));
+  return (mapping) => {
+    if (!frozen?.has(mapping.name)) return 'trained';
+    // A checkpoint that refers to its base model stores only the frozen weights that differ from it.
+    const isStored = referenced.size > 0 && !referenced.has(mapping.name);
+    return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
+  };
 }
 
 function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
@@ -119,56 +143,81 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
+/** An adapter has every weight that differs from its base model, whether this job has trained the weight or not. */
 async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { tensors } = model;
-  const { source, weights, config, adapterConfig } = pretrained;
-  const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
-  const trained = weights.filter(({ role, isReference }) => role !== 'backbone' && !isReference);
-  const entries = await Array.fromAsync(trained, (each) =>
-    toStateDict({ ...each, keys: each.adapterKeys ?? each.keys }, tensors.get(each.name)!),
-  );
-  const stateDict = entries
-    .flat()
-    .map((entry) => ({ ...entry, name: `base_model.model.${entry.name}`, isTrained: true }));
+  const { source, config, adapterConfig } = pretrained;
+  const weights = pretrained.weights.filter(({ isReference }) => !isReference);
+  const origin = originIn(model);
+  const keyInAdapter = peftKeys(weights);
+  const entries: ModelTensor[] = [];
+  for (const mapping of weights.filter((each) => each.role !== 'backbone' || origin(each) !== 'base')) {
+    const parameters = mapping.adapterKeys ?? mapping.keys;
+    const keys = mapping.role === 'adapter' ? parameters : parameters.map(keyInAdapter);
+    const stored = tensors.get(mapping.name)!;
+    entries.push(...(await toStateDict({ ...mapping, keys }, stored)));
+    // PEFT also looks for the tied head's copy of a saved embedding.
+    const isSharedWithHead = adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
+    if (isSharedWithHead) entries.push({ ...stored, name: 'lm_head.weight' });
+  }
+  const renamed = entries.map((entry) => ({ ...entry, name: peftPrefix + entry.name }));
+  const stateDict = [...renamed, ...carriedTensors(model)].map((entry) => ({ ...entry, isTrained: true }));
   const quantization = weights.some(({ quantized }) => quantized !== undefined) ? 'nf4' : undefined;
+  const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
   return [
     // PEFT reads no shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
-    jsonFile('adapter_config.json', adapterConfig),
+    jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
   ];
 }
 
+/** Converts the name of a parameter to its key in PEFT's model, which wraps each module that has an adapter. */
+function peftKeys(weights: readonly WeightMapping[]): (parameter: string) => string {
+  const wrappers = new Map<string, string>();
+  for (const { role, keys, tokenIds } of weights) {
+    const module = moduleOfParameter(parseAdapterKey(keys[0]!).parameter);
+    if (role === 'adapter') wrappers.set(module, tokenIds === undefined ? 'base_layer' : 'token_adapter.base_layer');
+  }
+  return (parameter) => {
+    let module = moduleOfParameter(parameter);
+    const name = parameter.slice(module.length);
+    // Experts are wrapped once for each of their two parameters.
+    while (wrappers.has(module)) module += `.${wrappers.get(module)}`;
+    return module + name;
+  };
+}
+
+function carriedTensors({ layers, tensors }: TrainedModel): ModelTensor[] {
+  return layers.pretrained!.carried?.map(({ name }) => tensors.get(name)!) ?? [];
+}
+
 async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
-  const { dtype } = options;
-  const baseDtype = baseDtypeOf(pretrained);
+  const { dtype, keepsDtypes } = options;
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
   // Fails before any file is replaced. The reference of DPO is not exported, so it needs no base model.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
   if (weights.some(({ name }) => referenced.has(name))) await model.base!.open();
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
-  /** Some models keep a few weights in float32, such as Qwen3.5's `A_log`. Unless trained, they keep their bits. */
-  const unchanged = async (stored: ModelTensor): Promise<Pick<ExportedTensor, 'dtype'>> =>
-    dtype === baseDtype && !(await fitsDtype(stored, dtype)) ? { dtype: 'float32' } : {};
-
-  // Frozen weights may have been trained by an earlier stage.
+  const origin = originIn(model);
+  // The weights of the base model may have been trained by an earlier stage.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
+
   const stateDict: ExportedTensor[] = [];
   for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
     const stored = model.tensors.get(mapping.name)!;
-    const entries = await toStateDict(mapping, stored);
-    const isTrained = !model.frozen?.has(mapping.name) || mapping.quantized !== undefined || mapping.isMerged;
-    // Reading the first values of a transposed weight would load all of it.
-    const asInItsFile = referenced.has(mapping.name) ? entries[0]! : stored;
-    const rounding = isTrained || isOfEarlierJob ? { isTrained: true } : await unchanged(asInItsFile);
-    const merged = withAdapters(mapping, entries, adapters, model);
-    stateDict.push(...merged.map((entry) => (entry.isTrained ? entry : { ...entry, ...rounding })));
+    const isTrained = origin(mapping) !== 'base' || mapping.quantized !== undefined || isOfEarlierJob;
+    const exportDtype = keepsDtypes ? await unusualDtypeOf(pretrained, stored, isTrained) : undefined;
+    const entries = withAdapters(mapping, await toStateDict(mapping, stored), adapters, model);
+    stateDict.push(...entries.map((entry) => ({ isTrained, exportDtype, ...entry })));
   }
-  for (const entry of await otherWeights(model, options)) stateDict.push({ ...entry, ...(await unchanged(entry)) });
+  stateDict.push(...(await copiedTensors(model, options)));
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
-  const lineage = { base: hubBaseOf(pretrained), dtype: baseDtype === dtype ? undefined : baseDtype };
+  const { others = {} } = pretrained.dtypes ?? {};
+  const otherDtypes = Object.keys(others).length > 0 ? others : undefined;
+  const lineage = { base: hubBaseOf(pretrained), ...(!keepsDtypes && { dtype: baseDtypeOf(pretrained), otherDtypes }) };
   // transformers 4 calls it torch_dtype.
   const config = { ...withOverrides(pretrained.config, untied), dtype, torch_dtype: dtype };
   return [
@@ -177,13 +226,16 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   ];
 }
 
-/** Tests the first values, since a weight that was stored in float32 has hardly any that a 16-bit type represents. */
-async function fitsDtype(tensor: ModelTensor, dtype: Dtype): Promise<boolean> {
-  if (dtype === 'float32') return true;
-  const values = await loadTensor(partOf(tensor, 0, [Math.min(2 ** 14, elementsOf(tensor.shape))]));
+/** The dtype of a weight in the files of the base model, if most weights have another. */
+async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
+  if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
+  // A checkpoint of 0.5 does not record the dtypes. The weights that its models keep in float32 are vectors.
+  const dtype = baseDtypeOf(info)!;
+  if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
+  const values = await loadTensor(weight);
   const halves = roundToHalves(values, dtype);
-  const rounded = dtype === 'bfloat16' ? widenBfloat16(halves, values.slice()) : new Float16Array(halves.buffer);
-  return values.every((value, at) => Object.is(value, rounded[at]));
+  const rounded = dtype === 'bfloat16' ? widenBfloat16(halves) : new Float16Array(halves.buffer);
+  return values.every((value, at) => Object.is(value, rounded[at])) ? undefined : 'float32';
 }
 
 /**
@@ -196,10 +248,11 @@ function withAdapters(
   adapters: ReadonlyMap<string | undefined, readonly WeightMapping[]>,
   { layers, tensors }: TrainedModel,
 ): ExportedTensor[] {
-  const { lora_alpha: alpha, r: rank } = layers.pretrained!.adapterConfig ?? {};
+  const { lora_alpha: alpha, r: rank, use_rslora: isRankStabilized } = layers.pretrained!.adapterConfig ?? {};
+  const usualScale = Number(alpha) / (isRankStabilized ? Math.sqrt(Number(rank)) : Number(rank));
   const lowRankOf = (adapter: readonly WeightMapping[]): LowRank => {
     const [a, b] = adapter.map(({ name }) => tensors.get(name)!) as [ModelTensor, ModelTensor];
-    const scale = adapter[0]!.scale ?? Number(alpha) / Number(rank);
+    const scale = adapter[0]!.scale ?? usualScale;
     // The adapters of experts and routers have the outputs first, and an embedding and a Conv1D their inputs.
     if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
     if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
@@ -223,23 +276,22 @@ function withAdapters(
 }
 
 /**
- * The weights that training does not use, such as those for images. They stay in the source, and are in no checkpoint.
+ * The tensors that training does not use, such as those for images. They stay in the files of the base model, and are
+ * in no checkpoint. They keep their bytes, unless the adapter changes them or the user has asked for another dtype.
  */
-async function otherWeights({ layers, base }: TrainedModel, { onDownload }: HuggingFaceOptions) {
-  const pretrained = layers.pretrained!;
-  const { source, config } = pretrained;
-  if (source === undefined || !mayPassOnWeights(pretrained)) return [];
-  // The model of an earlier job may be on a cluster's volume, but no stage has changed these weights.
-  const isInJobStorage = source.job !== undefined || isS3(source.name);
-  const origin = isInJobStorage ? (lineageOf(config).base ?? source) : source;
-  try {
-    const opening = base?.open() ?? openStateDict(source, onDownload);
-    const stateDict = await opening.catch(() => openStateDict(origin, onDownload));
-    return stateDict.filter(({ name }) => isPassedOn(pretrained, name));
-  } catch (cause) {
-    const problem = `the export copies the unused weights of ${origin.name}, but ${(cause as Error).message}`;
-    throw new StorageError('failed', `${problem}; export where that model is available`, cause);
-  }
+async function copiedTensors(model: TrainedModel, options: ResolvedOptions): Promise<ExportedTensor[]> {
+  const pretrained = model.layers.pretrained!;
+  if (!copiesTensors(pretrained)) return [];
+  const openBase = baseOpener({ onProgress: options.onDownload });
+  const files = model.base ?? openBase({ model: model.layers, referenced: [] }, defaultStorage)!;
+  const carried = carriedTensors(model).map((each) => withoutFile(partOf(each, 0, each.shape)));
+  const tensors = { base: await files.open(), adapter: carried.length > 0 ? carried : undefined };
+  return matchTensors(pretrained, new Map(), tensors).copies.map(({ stored, values }): ExportedTensor => {
+    const exportDtype = options.keepsDtypes ? dtypeOf(stored) : undefined;
+    if (values !== stored) return { ...values, exportDtype, isTrained: true };
+    const isConverted = options.convertsCopies && isFloatType(stored.dtype);
+    return isConverted ? { ...stored, mayBeInfinite: true } : { ...stored, copyOf: stored };
+  });
 }
 
 /** Why a model has no Hugging Face format, or undefined if it has one. */

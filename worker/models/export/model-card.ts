@@ -73,7 +73,9 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
 export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
   const isAdapter = exportsAdapter(pretrained) && !merge;
   const recipe = publicRecipe(pretrained, history);
-  const base = hubBaseOf(pretrained)?.name;
+  // The adapter of an earlier job's model does not fit the model on the Hub that the job started from.
+  const fitsHubModel = !isAdapter || pretrained.source?.commit !== undefined;
+  const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {
     library_name: isAdapter ? 'peft' : 'transformers',
     pipeline_tag: pipelineTag(String(pretrained.config['architectures'])),

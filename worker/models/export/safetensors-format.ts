@@ -5,12 +5,11 @@ import { chunkBytes, floatsIn, totalBytes } from '../../checkpoint/state-buffer.
 import { borrowShared, mapInOrder, poolFor, runOnValues } from '../../checkpoint/tasks/pool.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
+import type { Dtype } from '../../program/pretrained.ts';
 import type { ModelFile } from '../files/layers-format.ts';
-import { bfloat16ReaderOf, type ModelTensor, readTensor } from '../files/source-tensor.ts';
+import { bfloat16ReaderOf, type FileTensor, type ModelTensor, readTensor } from '../files/source-tensor.ts';
 import { type LowRank, loadUpdate, shapeOfUpdate } from '../files/weight-edits.ts';
 
-export const exportDtypes = ['float32', 'bfloat16', 'float16'] as const;
-export type Dtype = (typeof exportDtypes)[number];
 const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as const;
 
 export interface SafetensorsOptions {
@@ -28,13 +27,20 @@ export type ExportedTensor = ModelTensor & {
   isTrained?: boolean;
   /** Added to the values, which are these matrices in sequence. */
   updates?: readonly LowRank[];
-  /** Takes precedence over that of the file. */
-  dtype?: Dtype;
+  /** Takes precedence over the dtype of the file. */
+  exportDtype?: Dtype | undefined;
+  /** Set if the file gets the very bytes and the dtype of this tensor, whatever its dtype is. */
+  copyOf?: FileTensor | undefined;
+  /** Set if the model may have infinite values here, which are then no overflow of float16. */
+  mayBeInfinite?: boolean;
 };
 
+function storedBytes({ shape, exportDtype, copyOf }: ExportedTensor, fileDtype: Dtype): number {
+  return copyOf?.bytes ?? elementsOf(shape) * ((exportDtype ?? fileDtype) === 'float32' ? 4 : 2);
+}
+
 function bytesOf(tensors: readonly ExportedTensor[], fileDtype: Dtype): number {
-  const bytes = tensors.map(({ shape, dtype = fileDtype }) => elementsOf(shape) * (dtype === 'float32' ? 4 : 2));
-  return bytes.reduce((sum, each) => sum + each, 0);
+  return tensors.reduce((sum, tensor) => sum + storedBytes(tensor, fileDtype), 0);
 }
 
 export const indexName = 'model.safetensors.index.json';
@@ -47,12 +53,17 @@ export function safetensorsFile(
   metadata: Readonly<Record<string, string>>,
   { dtype = 'float32' }: SafetensorsOptions = {},
 ): ModelFile {
-  // Tensors of float32 come first, so that all are aligned to the size of their elements.
+  // Wider elements come first, so that all tensors are aligned to the size of their elements.
+  const elementBytes = (tensor: ExportedTensor) => storedBytes(tensor, dtype) / elementsOf(tensor.shape) || 0;
   const typed = tensors
-    .map((tensor) => ({ dtype, ...tensor }))
-    .toSorted((a, b) => Number(b.dtype === 'float32') - Number(a.dtype === 'float32'));
+    .map((tensor) => ({ ...tensor, exportDtype: tensor.exportDtype ?? dtype }))
+    .toSorted((a, b) => elementBytes(b) - elementBytes(a));
   const header = safetensorsHeader(
-    typed.map((tensor) => ({ ...tensor, storedType: storedTypes[tensor.dtype] })),
+    typed.map((tensor) => ({
+      ...tensor,
+      storedType: tensor.copyOf?.dtype ?? storedTypes[tensor.exportDtype],
+      storedBytes: storedBytes(tensor, dtype),
+    })),
     metadata,
   );
   async function* content() {
@@ -92,9 +103,12 @@ export function shardedSafetensors(
   ];
 }
 
-type TypedTensor = ExportedTensor & { dtype: Dtype };
+type TypedTensor = ExportedTensor & { exportDtype: Dtype };
 
-/** A range of a tensor of about a chunk. With an update, it has whole rows of the matrix that starts at `offset`. */
+/**
+ * A range of a tensor of about a chunk. With an update, it has whole rows of the matrix that starts at `offset`. The
+ * range of a copy counts bytes.
+ */
 interface Part extends ElementRange {
   tensor: TypedTensor;
   update: LowRank | undefined;
@@ -103,7 +117,7 @@ interface Part extends ElementRange {
 
 function partsOf(tensor: TypedTensor): Part[] {
   return (tensor.updates ?? [undefined]).flatMap((update, at) => {
-    const [rows, columns] = update ? shapeOfUpdate(update) : [elementsOf(tensor.shape), 1];
+    const [rows, columns] = update ? shapeOfUpdate(update) : [tensor.copyOf?.bytes ?? elementsOf(tensor.shape), 1];
     const rowsPerPart = Math.max(1, Math.floor(chunkBytes / 4 / columns));
     return Array.from({ length: Math.ceil(rows / rowsPerPart) }, (_, part) => {
       const end = Math.min(rows, (part + 1) * rowsPerPart) * columns;
@@ -127,7 +141,12 @@ async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uin
 /** Returns the start of `buffer`. Values that stay in bfloat16 are never widened outside the processor's cache. */
 async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array> {
   const { tensor, offset, first, end } = part;
-  const { name, dtype, isTrained } = tensor;
+  const { name, exportDtype: dtype, isTrained, copyOf, mayBeInfinite } = tensor;
+  if (copyOf !== undefined) {
+    const bytes = new Uint8Array(buffer, 0, end - first);
+    await copyOf.readBytes(bytes, first);
+    return bytes;
+  }
   const readBfloat16 = dtype === 'float32' ? undefined : bfloat16ReaderOf(tensor);
   const values = floatsIn(buffer, 0, end - first, readBfloat16 !== undefined);
   const start = offset + first;
@@ -141,7 +160,7 @@ async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array
   const isUnchanged = readBfloat16 !== undefined && dtype === 'bfloat16' && update === undefined;
   const seed = isTrained ? crc32(name) + start : undefined;
   const hasOverflowed = !isUnchanged && (await runOnValues({ kind: 'roundToHalves', update, dtype, seed }, values));
-  if (hasOverflowed)
+  if (hasOverflowed && !mayBeInfinite)
     throw new StorageError('unusable', `${name} has values that are too large for float16; add --dtype bfloat16`);
   return new Uint8Array(buffer, 0, 2 * values.length);
 }

@@ -42,7 +42,7 @@ export async function filesOf(
 ): Promise<ModelFile[]> {
   const model = dequantized(trained);
   // Fails before any file is replaced.
-  if (format === 'tfjs' || format === 'safetensors') await model.base?.open();
+  if ((format === 'tfjs' || format === 'safetensors') && model.base?.tensors.length) await model.base.open();
   switch (format) {
     case 'tfjs':
       if ((options.dtype ?? 'float32') !== 'float32')

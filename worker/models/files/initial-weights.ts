@@ -1,21 +1,10 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
-import { callProgram, ProgramError } from '../../errors/program-error.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
-import type { TrainingProgram } from '../../program/define.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { type SourceTensor } from './source-tensor.ts';
-
-/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if its function throws. */
-export function initialWeightsSource(
-  { initialWeights: source }: TrainingProgram,
-  parameters: unknown,
-  { pretrained }: Pick<SavedModel, 'pretrained'>,
-): string | undefined {
-  const given = callProgram('initialWeights', () => (typeof source === 'function' ? source(parameters) : source));
-  return given ?? pretrained?.source?.name;
-}
 
 /** The result of matching a file's weights to a model by name. */
 export interface WeightMatch {
@@ -32,8 +21,8 @@ export interface WeightMatch {
   ofBaseModel?: readonly string[];
   /** Names the source in messages, if it has a better name than its location. */
   origin?: string;
-  /** Set if an architecture names the layers, and not the user. */
-  hasFixedNames?: true;
+  /** What else the user is told about the tensors of a Hugging Face model. */
+  notes?: readonly string[];
 }
 
 /**
@@ -94,7 +83,7 @@ export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): b
 
 /** User-facing messages about the match. The first states how many weights were loaded from `source`. */
 export function matchMessages(fit: WeightMatch, source: string): string[] {
-  const { matched, missing, missingFrozen, unused, origin = source } = fit;
+  const { matched, missing, missingFrozen, unused, notes = [], origin = source } = fit;
   const total = matched.length + missing.length;
   const learning = missing.filter((name) => !missingFrozen.includes(name));
   const share = missing.length === 0 ? `all ${total}` : `${matched.length} of the ${total}`;
@@ -107,9 +96,10 @@ export function matchMessages(fit: WeightMatch, source: string): string[] {
           `randomly initialized and never trained, since their layers have trainable: false: ${listNames(missingFrozen)}`,
         ]),
     ...(unused.length === 0 ? [] : [`in the file, but not in the model: ${listNames(unused)}`]),
-    ...(missing.length === 0 || unused.length === 0 || fit.hasFixedNames
+    ...(missing.length === 0 || unused.length === 0
       ? []
       : ['to load a layer from the file, give it the name that the file uses']),
+    ...notes,
   ];
 }
 

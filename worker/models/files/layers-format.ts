@@ -5,7 +5,7 @@ import type { BaseFile } from '../../checkpoint/identity.ts';
 import { byteChunks, totalBytes } from '../../checkpoint/state-buffer.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { type Content } from '../../io/storage/storage.ts';
-import { type ModelTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
+import { type FileTensor, type ModelTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
 
 /** A model to export: its topology and all weight values. */
 export interface TrainedModel {
@@ -15,20 +15,20 @@ export interface TrainedModel {
   /** The names of the weights that training has not changed. */
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
-  /** Set if some of those are read from the files of the base model. */
+  /** Set if some of those weights are read from the files of the base model, or if an export copies from the files. */
   base?: BaseWeights | undefined;
   /** Those of the base model, if the job has hashed them. */
   baseFiles?: readonly BaseFile[] | undefined;
 }
 
-/** The frozen weights that a checkpoint refers to instead of storing them. */
+/** What a checkpoint leaves in the files of its base model. */
 export interface BaseWeights {
   /** A folder, an `s3://` URL or a name on the Hub. */
   location: string;
-  /** The first that is read calls `open`. */
+  /** The frozen weights. The first that is read calls `open`. */
   tensors: readonly StreamedTensor[];
   /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */
-  open: () => Promise<StreamedTensor[]>;
+  open: () => Promise<FileTensor[]>;
 }
 
 export interface ModelFile {

@@ -17,12 +17,12 @@ import { inParts, transposed } from './weight-edits.ts';
  * Calls `match` with the shapes of the matrices, and marks what it finds for them to be quantized.
  * @param shapes see {@link quantizedShapes}
  */
-export async function matchQuantized(
+export function matchQuantized(
   layout: StateLayout,
   shapes: ReadonlyMap<string, readonly number[]>,
-  match: (layout: StateLayout) => WeightMatch | Promise<WeightMatch>,
-): Promise<WeightMatch> {
-  const found = await match(mapTensors(layout, (each) => ({ ...each, shape: shapes.get(each.name) ?? each.shape })));
+  match: (layout: StateLayout) => WeightMatch,
+): WeightMatch {
+  const found = match(mapTensors(layout, (each) => ({ ...each, shape: shapes.get(each.name) ?? each.shape })));
   const sources = [...found.sources].map(
     ([name, each]) => [name, shapes.has(name) ? { ...each, isQuantized: true } : each] as const,
   );

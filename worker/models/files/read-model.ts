@@ -12,6 +12,7 @@ import {
   streamTensor,
 } from '../../checkpoint/tensor-file.ts';
 import { elementsOf } from '../../engine/tensor.ts';
+import type { SavedModel } from '../../graph/saved-model.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import type { BaseWeights, TrainedModel } from './layers-format.ts';
@@ -25,12 +26,15 @@ export interface CheckpointModel {
 }
 
 /** See ../hugging-face/base-model.ts. `storage` has the checkpoint. */
-export type OpenBase = (layout: Layout, storage: FileAccess) => BaseWeights;
+export type OpenBase = (
+  layout: Pick<Layout, 'identity' | 'referenced'> & { model?: SavedModel | undefined },
+  storage: FileAccess,
+) => BaseWeights | undefined;
 
-/** Undefined if the checkpoint has all its weights. Throws StorageError if it has not, and `openBase` is missing. */
+/** Undefined if no export needs the base model. Throws StorageError if the weights do, and `openBase` is missing. */
 export function baseOf(file: string, layout: Layout, storage: FileAccess, openBase: OpenBase | undefined) {
-  if (layout.referenced.length === 0) return undefined;
   if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage);
+  if (layout.referenced.length === 0) return undefined;
   throw unusable(file, 'its frozen weights are in its base model; use the output of hayate export');
 }
 

@@ -1,3 +1,4 @@
+import { basename } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
@@ -5,7 +6,8 @@ import { type ReadableFile, readBytes } from '../../checkpoint/file.ts';
 import { decodeLayout } from '../../checkpoint/format.ts';
 import { openFrozen } from '../../checkpoint/frozen.ts';
 import type { ElementRange } from '../../checkpoint/shards.ts';
-import { byteChunks, chunkBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { chunkBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
+import { mapInOrder } from '../../checkpoint/tasks/pool.ts';
 import { openTensors } from '../../checkpoint/tensor-file.ts';
 import { widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
@@ -18,7 +20,7 @@ import { resolveLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { baseOf, type OpenBase, streamed } from './read-model.ts';
-import type { StreamedTensor } from './source-tensor.ts';
+import type { FileTensor, StreamedTensor } from './source-tensor.ts';
 import { concatenate, isHttp, ModelFiles } from './weights-file.ts';
 
 const manifestEntry = z.object({
@@ -55,10 +57,10 @@ const modelJson = z.object({
 /** The index of a sharded safetensors model, which maps each weight to its file. */
 const shardIndex = z.object({ weight_map: z.record(z.string(), z.string()) });
 
-/** The names of the files in a safetensors index, or undefined if `json` is not one. */
+/** The names of the files in a safetensors index, sorted as in transformers. Undefined if `json` is no index. */
 export function shardNamesOf(json: unknown): string[] | undefined {
   const index = shardIndex.safeParse(json).data;
-  return index && [...new Set(Object.values(index.weight_map))];
+  return index && [...new Set(Object.values(index.weight_map))].sort();
 }
 
 const safetensorsEntry = z.object({
@@ -67,13 +69,19 @@ const safetensorsEntry = z.object({
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
 
-/** Tensors of other types, such as integers, are ignored. */
-const floatType = z.enum(['F32', 'F64', 'F16', 'BF16']);
+const floatTypes = ['F32', 'F64', 'F16', 'BF16'] as const;
+type FloatType = (typeof floatTypes)[number];
+
+/** Whether the values of a tensor with this safetensors `dtype` can be read as weights. */
+export const isFloatType = (dtype: string): dtype is FloatType => floatTypes.includes(dtype as FloatType);
+
 /** The limit of the safetensors format. */
 const maxHeaderBytes = 100_000_000;
 const maxManifestBytes = 32 << 20;
 /** Every shard of an index may be a link to the same large header. */
 const maxTensors = 200_000;
+/** The headers of files on the Hub or in S3 each take two round trips. */
+const concurrentHeaders = 4;
 
 /**
  * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
@@ -103,22 +111,26 @@ export async function readWeights(source: string, directory: string, openBase?: 
 }
 
 /** Concatenates the tensors of the shards. Throws ProgramError if there are too many. */
-export async function readShards(
+export async function readShards<Tensor>(
   shards: Iterable<string>,
-  open: (shard: string) => Promise<StreamedTensor[]>,
-): Promise<StreamedTensor[]> {
-  const tensors: StreamedTensor[] = [];
-  for (const shard of shards) {
-    for (const tensor of await open(shard)) tensors.push(tensor);
+  open: (shard: string) => Promise<Tensor[]>,
+): Promise<Tensor[]> {
+  const tensors: Tensor[] = [];
+  for await (const ofShard of mapInOrder(shards, concurrentHeaders, open)) {
+    for (const tensor of ofShard) tensors.push(tensor);
     if (tensors.length > maxTensors)
       throw new ProgramError('badWeights', `the shards have more than ${maxTensors} tensors`);
   }
   return tensors;
 }
 
+/** A file has a weight that is NaN or infinite. The message names both. */
+export class NonFiniteWeightError extends ProgramError {}
+
 /** Unavailable storage stays a StorageError, because a restart may succeed. */
 export function weightsError(source: string, cause: unknown): Error {
   if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
+  if (cause instanceof NonFiniteWeightError) return cause;
   const why = cause instanceof z.ZodError ? 'it is neither a model.json nor a safetensors file' : messageOf(cause);
   return new ProgramError('badWeights', redactUrls(`initialWeights cannot be read from ${source}: ${why}`), { cause });
 }
@@ -143,8 +155,11 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-/** The float tensors of a safetensors file, and its header. Throws if it is malformed. */
-export async function parseSafetensors(file: ReadableFile): Promise<{ header: Buffer; tensors: StreamedTensor[] }> {
+/** All tensors of a safetensors file, and its header. Throws if the file is malformed. */
+export async function parseSafetensors(
+  file: ReadableFile,
+  fileName: string,
+): Promise<{ header: Buffer; tensors: FileTensor[] }> {
   const headerEnd = file.bytes < 8 ? Infinity : 8 + Number((await readBytes(file, 0, 8)).readBigUInt64LE(0));
   if (headerEnd > Math.min(file.bytes, maxHeaderBytes)) {
     const advice =
@@ -156,26 +171,29 @@ export async function parseSafetensors(file: ReadableFile): Promise<{ header: Bu
     .record(z.string(), z.unknown())
     .parse(parseBoundedJson(header.toString('utf8', 8)));
   let declaredBytes = 0;
-  const tensors = Object.entries(entries).flatMap(([name, entry]) => {
+  const tensors = Object.entries(entries).map(([name, entry]): FileTensor => {
     const { dtype, shape, data_offsets: offsets } = safetensorsEntry.parse(entry);
-    const type = floatType.safeParse(dtype).data;
-    if (type === undefined) return [];
-    const values = { type, offset: headerEnd + offsets[0], elements: elementsOf(shape) };
-    if (storedBytes(values) !== offsets[1] - offsets[0])
+    const offset = headerEnd + offsets[0];
+    const bytes = offsets[1] - offsets[0];
+    const values = isFloatType(dtype) ? { type: dtype, offset, elements: elementsOf(shape) } : undefined;
+    if (bytes < 0 || (values !== undefined && storedBytes(values) !== bytes))
       throw new Error(`the size of ${name} does not match its shape`);
-    const tensor = tensorIn(file, { name, shape }, values);
-    declaredBytes += storedBytes(values);
+    if (offset + bytes > file.bytes) throw new Error(`it is truncated in tensor ${name}`);
+    declaredBytes += bytes;
     if (declaredBytes > file.bytes - headerEnd) throw new Error('its tensors overlap');
-    return [tensor];
+    const readStored = (target: Uint8Array, first: number) => readExactly(file, offset + first, target);
+    const chunks = values ? tensorIn(file, { name, shape }, values).chunks : unreadableChunks(`${name} is ${dtype}`);
+    return { name, shape, chunks, file: fileName, dtype, bytes, readBytes: readStored };
   });
   return { header, tensors };
 }
 
 async function openSafetensors(files: ModelFiles, location: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
   const file = await files.open(location);
-  const { header, tensors } = await parseSafetensors(file);
+  const { header, tensors } = await parseSafetensors(file, basename(location));
   const checkpoint = decodeLayout(header);
-  if (!checkpoint.ok) return tensors;
+  // The integers of a state dict are counters and indices, which no layer has as a weight.
+  if (!checkpoint.ok) return tensors.filter(({ dtype }) => isFloatType(dtype));
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
     throw new Error('its frozen weights or shards are in another file; use the output of hayate export');
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
@@ -190,14 +208,29 @@ function tensorIn(file: ReadableFile, spec: TensorSpec, values: StoredValues): S
   if (!(values.offset + storedBytes(values) <= file.bytes)) throw new Error(`it is truncated in tensor ${spec.name}`);
   const chunks: StreamedTensor['chunks'] = (range) => floatChunks(file, values, range);
   if (values.type === 'BF16')
-    chunks.readBfloat16 = async (target, first) => {
-      let offset = values.offset + 2 * first;
-      for (const bytes of byteChunks(target)) {
-        if ((await file.read(offset, bytes)) < bytes.length) throw new Error('it is truncated');
-        offset += bytes.length;
-      }
-    };
+    chunks.readBfloat16 = (target, first) => readExactly(file, values.offset + 2 * first, target);
   return { ...spec, chunks };
+}
+
+async function readExactly(file: ReadableFile, start: number, target: Uint8Array | Uint16Array): Promise<void> {
+  const bytes = new Uint8Array(target.buffer, target.byteOffset, target.byteLength);
+  for (let done = 0; done < bytes.length; done += chunkBytes) {
+    const part = bytes.subarray(done, done + chunkBytes);
+    if ((await file.read(start + done, part)) < part.length) throw new Error('it is truncated');
+  }
+}
+
+/** The `chunks` of a tensor whose values cannot be read as floats. */
+export function unreadableChunks(reason: string): StreamedTensor['chunks'] {
+  return () => {
+    throw new Error(reason);
+  };
+}
+
+/** Lets a tensor whose bytes are in no file at hand stand for the tensor of a file. */
+export function withoutFile(tensor: StreamedTensor, file = '', dtype = 'F32'): FileTensor {
+  const readStored = () => Promise.reject(new Error(`the bytes of ${tensor.name} are not at hand`));
+  return { ...tensor, file, dtype, bytes: 0, readBytes: readStored };
 }
 
 function messageOf(error: unknown): string {
@@ -253,8 +286,7 @@ async function* floatChunks(
   for (let at = 0; at < elements; at += stored.length) {
     const length = Math.min(stored.length, elements - at);
     const bytes = new Uint8Array(stored.buffer, 0, length * stored.BYTES_PER_ELEMENT);
-    if ((await file.read(offset + at * stored.BYTES_PER_ELEMENT, bytes)) < bytes.length)
-      throw new Error('it is truncated');
+    await readExactly(file, offset + at * stored.BYTES_PER_ELEMENT, bytes);
     for (let from = 0; from < length; from += floats.length) {
       const part = stored.subarray(from, Math.min(length, from + floats.length));
       if (type === 'BF16') widenBfloat16(part as Uint16Array, floats);

@@ -6,7 +6,8 @@ import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.t
 import { nf4Shape, quantizeNf4 } from '../../engine/nf4.ts';
 import { tf } from '../../engine/tf.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
-import { matchStateDict } from '../hugging-face/load-weights.ts';
+import { matchBaseWeights } from '../hugging-face/load-weights.ts';
+import { withoutFile } from './read-weights.ts';
 import { loadReads, planReads } from './sharded-reading.ts';
 import type { SourceTensor } from './source-tensor.ts';
 import { concatenated } from './weight-edits.ts';
@@ -61,8 +62,9 @@ describe('the ranks that share initial weights', () => {
     const state = allocateState({
       tensors: weights.map(({ name }) => ({ name, shape: name === 'head' ? [2, 3] : [3, 2] })),
     });
-    const file = [{ name: 'embed.weight', shape: [3, 2], chunks }];
-    const { sources } = await matchStateDict('model', state, { weights, config: {} }, file);
+    const file = [withoutFile({ name: 'embed.weight', shape: [3, 2], chunks })];
+    const info = { weights, config: {}, source: undefined, adapterConfig: undefined, files: {} };
+    const sources = matchBaseWeights(info, state, file);
     const reads = [0, 1].flatMap((index) => planReads([...sources.values()], { index, count: 2 }, 3));
     await loadReads(reads, { targets: state.tensors });
     assert.deepEqual(

@@ -22,6 +22,17 @@ export interface StreamedTensor extends TensorSpec {
   isOfBaseModel?: true;
 }
 
+/** A tensor of a safetensors file. Reading its `chunks` throws unless its `dtype` is a float of at least 16 bits. */
+export interface FileTensor extends StreamedTensor {
+  /** The name of the file, without its folder. */
+  file: string;
+  /** As safetensors names it, such as `BF16`. */
+  dtype: string;
+  bytes: number;
+  /** Fills `target` with the stored bytes of the tensor from `offset` on. */
+  readBytes: (target: Uint8Array, offset: number) => Promise<void>;
+}
+
 export type ModelTensor = StateTensor | StreamedTensor;
 
 /** A tensor of a weights file, with the conversions that are applied to it while it is loaded. */

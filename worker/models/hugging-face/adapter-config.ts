@@ -1,7 +1,8 @@
-import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
-import type { InitialAdapter } from '../../program/pretrained.ts';
-import { type Json, modelError, unsupportedValues } from './config.ts';
+import type { InitialAdapter, PretrainedInfo, TrainableTokens, WeightMapping } from '../../program/pretrained.ts';
+import { moduleOfParameter, nameInEveryVersion, parseAdapterKey } from './adapter-weights.ts';
+import { isWithin, type LoraSize, type LoraTargets, settingsIn } from './architectures/lora-targets.ts';
+import { isCausal, type Json, modelError, unsupportedValues } from './config.ts';
 
 const names = z.array(z.string()).max(100_000);
 const pattern = z.string().max(4096).refine(isRegularExpression);
@@ -24,6 +25,7 @@ const supported = z.object({
   target_parameters: names.nullish(),
   modules_to_save: names.nullish(),
   trainable_token_indices: z.union([tokenIds, z.record(z.string(), tokenIds)]).nullish(),
+  ensure_weight_tying: z.boolean().nullish(),
   bias: z.literal('none').optional(),
   // The other initializations, such as PiSSA, also change the base model.
   init_lora_weights: z.union([z.boolean(), z.enum(['gaussian', 'eva', 'orthogonal'])]).optional(),
@@ -47,8 +49,7 @@ const isOff = (value: unknown) => !value || (typeof value === 'object' && Object
 export interface AdapterConfig {
   base: { name: string; revision: string | undefined };
   lora: InitialAdapter;
-  /** The tokens whose rows the adapter trains. */
-  tokenIds: readonly number[];
+  tokenIds: TrainableTokens;
 }
 
 /** Parses adapter_config.json. Throws ProgramError that names every option that is not implemented. */
@@ -56,7 +57,9 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
   const { data, error } = supported.safeParse(json);
   const unknown = Object.keys(json).filter((key) => !(key in supported.shape) && !ignored.test(key));
   const given = data?.trainable_token_indices ?? [];
-  const [ids = [], ...others] = isObject(given) ? Object.values(given) : [given];
+  // A plain list is for the embedding.
+  const { lm_head: head = [], ...byEmbedding } = Array.isArray(given) ? { embedding: given } : given;
+  const [ids = [], ...others] = Object.values(byEmbedding);
   const problems = [
     ...unsupportedValues('adapter_config.json', json, error),
     ...unknown.filter((key) => !isOff(json[key])).map((key) => `${key} in adapter_config.json is not supported`),
@@ -78,7 +81,69 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
       layers: [data.layers_to_transform ?? []].flat(),
       targetParameters: data.target_parameters ?? [],
       modulesToSave: data.modules_to_save ?? [],
+      ensuresWeightTying: data.ensure_weight_tying ?? false,
     },
-    tokenIds: ids,
+    tokenIds: { embedding: ids, head },
+  };
+}
+
+const layerOf = ({ name }: WeightMapping) => name.split('/')[0]!;
+
+/** The adapter_config.json of what LoRA trains. An adapter that is continued keeps its rank, alpha and scaling. */
+export function adapterConfigOf(
+  { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
+  lora: LoraTargets,
+): Json {
+  const initial = source?.adapter?.lora;
+  const { rank, alpha } = initial ?? lora.options;
+  const { modules, parameters } = lora.adapted;
+  const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(layerOf));
+  const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
+  return {
+    peft_type: 'LORA',
+    task_type: isCausal(String(config['architectures'])) ? 'CAUSAL_LM' : null,
+    base_model_name_or_path: source?.name ?? null,
+    revision: source?.commit ?? null,
+    r: rank,
+    lora_alpha: alpha,
+    lora_dropout: lora.options.dropout,
+    ...(initial?.isRankStabilized && { use_rslora: true }),
+    ...(initial && patternsOf(initial, [...modules, ...parameters])),
+    target_modules: modules,
+    ...(parameters.length > 0 && { target_parameters: parameters }),
+    modules_to_save: saved.size > 0 ? [...saved] : null,
+    ...(lora.tiesHead && { ensure_weight_tying: true }),
+    ...(tokenRows.length > 0 && {
+      trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [layerOf(each), each.tokenIds])),
+    }),
+    fan_in_fan_out: config['model_type'] === 'gpt2',
+  };
+}
+
+/** `rank_pattern` and `alpha_pattern`, with the full name of each module whose setting is not the default. */
+function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename: (name: string) => string = String) {
+  const patternOf = (setting: keyof LoraSize) => {
+    const values = modules.map((module) => [rename(module), settingsIn(adapter, module)[setting]] as const);
+    const others = values.filter(([, value]) => value !== adapter[setting]);
+    return others.length > 0 ? Object.fromEntries(others) : undefined;
+  };
+  return { rank_pattern: patternOf('rank'), alpha_pattern: patternOf('alpha') };
+}
+
+/** The adapter_config.json of an export. It also names the modules of `carried`, which training has not used. */
+export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: PretrainedInfo): Json {
+  if (carried.length === 0) return adapterConfig!;
+  const own = supported.partial().parse({ ...adapterConfig, base_model_name_or_path: undefined });
+  const initial = source!.adapter!.lora;
+  const keys = carried.map(({ name }) => parseAdapterKey(name));
+  const adapted = keys.filter(({ part }) => part === 'A').map(({ parameter }) => moduleOfParameter(parameter));
+  const saved = initial.modulesToSave.filter((module) => keys.some(({ parameter }) => isWithin(parameter, [module])));
+  const patterns = patternsOf(initial, adapted, nameInEveryVersion);
+  return {
+    ...adapterConfig,
+    rank_pattern: { ...own.rank_pattern, ...patterns.rank_pattern },
+    alpha_pattern: { ...own.alpha_pattern, ...patterns.alpha_pattern },
+    target_modules: [...own.target_modules!, ...adapted.map(nameInEveryVersion)],
+    modules_to_save: [...(own.modules_to_save ?? []), ...saved],
   };
 }

@@ -1,150 +1,209 @@
+import { elementsOf } from '../../engine/tensor.ts';
 import type { AdapterSource, PretrainedInfo, WeightMapping } from '../../program/pretrained.ts';
 import { listNames } from '../files/initial-weights.ts';
-import type { StreamedTensor } from '../files/source-tensor.ts';
-import {
-  concatenated,
-  partOf,
-  roundedToNf4,
-  transposed,
-  withLowRankUpdate,
-  withMeanRows,
-  withRows,
-} from '../files/weight-edits.ts';
-import { sizeIn, targetsModule, targetsParameter } from './architectures/lora-targets.ts';
-import { modelError } from './config.ts';
-import { isOfRouter } from './state-dict.ts';
+import type { FileTensor, StreamedTensor } from '../files/source-tensor.ts';
+import { concatenated, partOf, roundedToNf4, transposed, withLowRankUpdate, withRows } from '../files/weight-edits.ts';
+import { architectures } from './architectures/architecture.ts';
+import { isWithin, sizeIn, targetsModule, targetsParameter } from './architectures/lora-targets.ts';
+import { multimodalModels, textBackbone } from './multimodal.ts';
+import { isCopied, isOfRouter } from './state-dict.ts';
+import type { Fate, TensorTable } from './tensor-table.ts';
 
-/** What an adapter can hold for one weight of its base model. */
-type Part = 'A' | 'B' | 'tokenRows' | 'replacement';
+/**
+ * What an adapter can hold for one parameter of its base model. PEFT loads the `original` into the parameter itself,
+ * and so also into a parameter that is tied to it. A module of `modules_to_save` computes with its `saved` copy
+ * instead. PEFT writes that copy twice for an embedding, and ignores the `duplicate`.
+ */
+type Part = 'A' | 'B' | 'tokenRows' | 'original' | 'saved' | 'duplicate';
 
-const partPatterns: readonly [RegExp, Part][] = [
+const suffixes: readonly [RegExp, Part][] = [
   [/\.lora_(A\.weight|embedding_A)$/, 'A'],
   [/\.lora_(B\.weight|embedding_B)$/, 'B'],
   [/\.token_adapter\.trainable_tokens_delta$/, 'tokenRows'],
 ];
 
+/** The modules that PEFT puts between a module and its parameters. */
+const wrappers = /\.(base_layer|token_adapter|original_module|modules_to_save)(?=\.)/g;
+
+/** The prefix of all keys in an adapter's file. */
+export const peftPrefix = 'base_model.model.';
+
 /** Splits a key of an adapter into the parameter that it changes, and how. */
-function parseKey(key: string): { parameter: string; part: Part } {
-  const name = key.replace(/^base_model\.model\./, '');
-  const [suffix, part] = partPatterns.find(([pattern]) => pattern.test(name)) ?? [];
+export function parseAdapterKey(key: string, modulesToSave: readonly string[] = []): { parameter: string; part: Part } {
+  const name = key.startsWith(peftPrefix) ? key.slice(peftPrefix.length) : key;
+  const [suffix, part] = suffixes.find(([pattern]) => pattern.test(name)) ?? [];
   if (suffix !== undefined) return { parameter: name.replace(suffix, '.weight'), part: part! };
-  return { parameter: name.replaceAll(/\.(base_layer|token_adapter)\b/g, ''), part: 'replacement' };
+  const parameter = name.replaceAll(wrappers, '');
+  if (name.includes('.modules_to_save.')) return { parameter, part: 'duplicate' };
+  return { parameter, part: parameter === name && isWithin(name, modulesToSave) ? 'saved' : 'original' };
 }
 
-const moduleOf = (parameter: string) => parameter.replace(/\.\w+$/, '');
+export const moduleOfParameter = (parameter: string) => parameter.replace(/\.\w+$/, '');
 
-/** The weights of a PEFT adapter, by the key in the base model's files of the weight that they change. */
+/** The rows that the embedding had when the adapter was saved, if one of its tensors tells. */
+export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined {
+  for (const { name, shape } of tensors) {
+    const { parameter, part } = parseAdapterKey(name);
+    const isHead = parameter === 'lm_head.weight';
+    const isEmbedding = /(^|\.)(embed_tokens|wte|word_embeddings)\.weight$/.test(parameter);
+    if ((isHead || isEmbedding) && part === 'original') return shape[0];
+    if (isHead && part === 'B') return shape[0];
+    if (isEmbedding && part === 'A') return shape[1];
+  }
+  return undefined;
+}
+
+/** The modules of a vision tower have had two optional prefixes in the versions of transformers. */
+export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
+
+type AdapterInfo = Pick<PretrainedInfo, 'config' | 'unusedModules' | 'adapterModules'>;
+
+/**
+ * The tensors of a PEFT adapter, by the key in the base model's files of the weight that they change. Each method
+ * records the fate of the tensors that it uses.
+ */
 export class AdapterWeights {
   readonly #source: AdapterSource;
-  readonly #savedKey: (name: string) => string;
-  readonly #parts = new Map<string, StreamedTensor>();
-  readonly #unused: Set<StreamedTensor>;
+  readonly #table: TensorTable;
+  readonly #tensors: readonly FileTensor[];
+  /** Converts the name of a parameter to its key in the base model's files. */
+  readonly #savedKey: (parameter: string) => string;
+  readonly #parts = new Map<string, FileTensor>();
+  readonly #lacking: string[] = [];
+  readonly #mismatches: string[] = [];
   /** With transformers 4, each expert was a module with an adapter of its own. */
   readonly #hasExpertModules: boolean;
 
-  /** @param savedKey converts the name of a parameter to its key in the base model's files */
-  constructor(source: AdapterSource, tensors: readonly StreamedTensor[], savedKey: (name: string) => string) {
+  constructor(source: AdapterSource, info: AdapterInfo, tensors: readonly FileTensor[], table: TensorTable) {
     this.#source = source;
-    this.#savedKey = savedKey;
-    this.#unused = new Set(tensors);
+    this.#table = table;
+    this.#tensors = tensors;
+    this.#savedKey = savedKeyOf(info);
     this.#hasExpertModules = tensors.some(({ name }) => /\.experts\.\d+\./.test(name));
+    const { adapted = [], saved = [] } = info.adapterModules ?? {};
+    const modulesToSave = [...source.lora.modulesToSave, ...saved];
+    const adaptedModules = new Set(adapted);
     for (const tensor of tensors) {
-      const { parameter, part } = parseKey(tensor.name);
-      this.#parts.set(`${savedKey(parameter)} ${part}`, tensor);
+      const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
+      // PEFT finds the weight of an adapted module only under base_layer.
+      if (tensor.name.endsWith(parameter) && adaptedModules.has(moduleOfParameter(parameter))) continue;
+      const key = this.#savedKey(parameter);
+      if (part === 'duplicate') table.assign(tensor, 'replaced');
+      else this.#parts.set(`${isCopied(info, key) ? nameInEveryVersion(key) : key} ${part}`, tensor);
     }
+    this.#requireModules(adapted, saved);
   }
 
   /** The stored values of a matrix of the adapter that is continued. */
-  matrix({ adapts, keys, layout }: WeightMapping): StreamedTensor | undefined {
-    return layout === 'transposed' ? this.#take(adapts!, parseKey(keys[0]!).part) : this.#takeOfExperts(keys[0]!);
+  matrix({ adapts, keys, layout }: WeightMapping): FileTensor | undefined {
+    if (layout !== 'transposed') return this.#takeOfExperts(keys[0]!);
+    return this.#take(adapts!, parseAdapterKey(keys[0]!).part);
   }
 
-  /** A stack of experts, `[experts, outputs, inputs]`, with its low-rank updates if the mapping is merged. */
-  applyToExperts(mapping: WeightMapping, stored: StreamedTensor): StreamedTensor {
-    const { isMerged, wasQuantized, adapterKeys = [] } = mapping;
-    if (!isMerged) return stored;
+  /**
+   * The tensor that takes the place of the base model's tensor `key`, if the adapter has one.
+   * @param tiedKeys all keys of that tensor in the base model
+   */
+  replacement(key: string, tiedKeys: readonly string[], fate: Fate = 'loaded'): FileTensor | undefined {
+    const original = this.#table.tie(tiedKeys.map((each) => this.#parts.get(`${each} original`)));
+    const saved = this.#take(key, 'saved', fate);
+    this.#table.assign(original, saved === undefined ? fate : 'replaced');
+    return saved ?? original;
+  }
+
+  /** A table with the rows of the tokens that the adapter has trained. Any other weight is returned as it is. */
+  withTokenRows(key: string, table: StreamedTensor): StreamedTensor {
+    const rows = this.#take(key, 'tokenRows');
+    const { embedding, head } = this.#source.tokenIds;
+    const ids = /\blm_head\./.test(key) ? head : embedding;
+    if (rows === undefined || !this.#hasShape(rows, [ids.length, table.shape[1]!])) return table;
+    return withRows(table, ids, rows);
+  }
+
+  /** The entry `key` of a weight with its low-rank update. Without an update, it is returned as it is. */
+  merged(mapping: WeightMapping, key: string, entry: StreamedTensor): StreamedTensor {
+    // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
+    const isInputsFirst = mapping.layout !== 'transposed' && !isOfRouter(mapping);
+    const keys = isOfRouter(mapping) ? [key, ...mapping.otherKeys!.flat()] : [key];
+    return this.#withUpdate(entry, keys, isInputsFirst) ?? entry;
+  }
+
+  /** Like {@link merged}, for a stack of experts, `[experts, outputs, inputs]`. */
+  mergedExperts(mapping: WeightMapping, stored: StreamedTensor): StreamedTensor {
+    const { wasQuantized, updateKeys } = mapping;
     const stack = wasQuantized ? roundedToNf4(stored) : stored;
-    if (this.#hasExpertModules) return this.#applyToEachExpert(mapping, stack);
-    if (adapterKeys.length === 0) return stack;
-    const [a, b] = adapterKeys.map((key) => this.#takeOfExperts(key));
-    if (a === undefined || b === undefined) throw this.#lacking(adapterKeys);
-    const module = moduleOf(parseKey(a.name).parameter).replace(/\.base_layer$/, '');
-    const { rank, alpha } = sizeIn(
-      this.#source.lora,
-      `${module}.${mapping.name.replace(/.*\/(\w+)_kernel/, '$1_proj')}`,
-    );
+    if (this.#hasExpertModules) return this.#mergedByExpert(mapping, stack);
+    if (updateKeys === undefined) return stack;
+    const [a, b] = updateKeys.map((key) => this.#takeOfExperts(key));
+    if (a === undefined || b === undefined) {
+      this.#lacking.push(...updateKeys);
+      return stack;
+    }
+    const module = moduleOfParameter(parseAdapterKey(a.name).parameter).replace(/\.base_layer$/, '');
+    const projection = mapping.name.replace(/.*\/(\w+)_kernel/, '$1_proj');
+    const { rank, alpha } = sizeIn(this.#source.lora, `${module}.${projection}`);
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
-    this.#requireShape(a, [experts * rank, inputs]);
-    this.#requireShape(b, [outputs, rank * experts]);
+    if (!this.#hasShape(a, [experts * rank, inputs]) || !this.#hasShape(b, [outputs, rank * experts])) return stack;
     // PEFT stores A as [experts, rank, inputs] and B as [outputs, rank, experts], each flattened to a matrix.
     const stackOfA = { ...a, shape: [experts, rank, inputs] };
     const stackOfB = { ...transposed({ ...b, shape: [outputs * rank, experts] }), shape: [experts, outputs, rank] };
     return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
-  /**
-   * The weight `key` with the modules that the adapter has saved in full, and its trained tokens. If the mapping is
-   * merged, it also has the low-rank update.
-   */
-  apply(mapping: WeightMapping, key: string, base: StreamedTensor | undefined): StreamedTensor | undefined {
-    let weight = this.#take(key, 'replacement') ?? base;
-    if (weight === undefined) return undefined;
-    const isHead = mapping.role === 'head' || mapping.role === 'newHead';
-    if (!isHead && base !== undefined) weight = this.#resized(weight, base);
-    const rows = this.#take(key, 'tokenRows');
-    if (rows !== undefined) {
-      this.#requireShape(rows, [this.#source.tokenIds.length, weight.shape[1]!]);
-      weight = withRows(weight, this.#source.tokenIds, rows);
+  /** A tensor that the export copies, with the adapter's changes. Without changes, it is returned as it is. */
+  mergedCopy(stored: FileTensor): StreamedTensor {
+    const key = nameInEveryVersion(stored.name);
+    const replacement = this.replacement(key, [key], 'copied');
+    const weight = replacement && this.#hasShape(replacement, stored.shape) ? replacement : stored;
+    const isEmbedding = this.#parts.get(`${key} A`)?.name.endsWith('embedding_A') === true;
+    const updated = this.#withUpdate(asMatrix(weight), [key], isEmbedding, 'copied');
+    if (updated === undefined && weight === stored) return stored;
+    return { name: stored.name, shape: stored.shape, chunks: (updated ?? weight).chunks };
+  }
+
+  /** Accounts for the copies that PEFT saves for an output head that stays tied to the embedding. */
+  tieHead(embeddingKey: string, headKey: string): void {
+    for (const part of ['saved', 'tokenRows', 'A', 'B'] as const) {
+      const copy = this.#parts.get(`${headKey} ${part}`);
+      const original = this.#parts.get(`${embeddingKey} ${part}`);
+      if (copy === undefined || original === undefined || this.#table.fateOf(copy) !== undefined) continue;
+      if (part === 'saved' || part === 'tokenRows') this.#table.tie([original, copy]);
+      // The low-rank matrices of the head are those of the embedding, transposed and swapped.
+      else if (this.#source.lora.ensuresWeightTying) this.#table.assign(copy, 'tied');
     }
-    if (!mapping.isMerged) return weight;
-    // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
-    const isInputsFirst = mapping.layout !== 'transposed' && !isOfRouter(mapping);
-    const keys = isOfRouter(mapping) ? [key, ...mapping.otherKeys!.flat()] : [key];
-    return this.#withUpdate(weight, keys, isInputsFirst) ?? weight;
   }
 
-  /**
-   * Throws ProgramError if the adapter has added rows to a table that stays frozen. PEFT saves a resized embedding, but
-   * the export of a continued adapter has only what it trains.
-   */
-  requireTrainedRows({ role, isMerged }: WeightMapping, key: string, baseRows: number): void {
-    const saved = this.#parts.get(`${key} replacement`);
-    if (saved === undefined || role !== 'backbone' || isMerged) return;
-    const trainedRows = new Set(this.#source.tokenIds.filter((id) => id >= baseRows));
-    if (saved.shape[0]! - baseRows <= trainedRows.size) return;
-    const problem = `the adapter has added rows to ${key}, which LoRA would neither train nor export`;
-    throw modelError(this.#source.name, problem, 'remove lora to merge it and train all weights');
-  }
-
-  /** Throws ProgramError if the file lacks a module that the adapter's config selects. */
-  requireModules({ adapted, saved }: NonNullable<PretrainedInfo['adapterModules']>): void {
-    const keyOf = (module: string) => this.#savedKey(`${module}.weight`);
-    const replaced = this.#parts.keys().filter((key) => key.endsWith(' replacement'));
-    const savedModules = new Set(replaced.map((key) => moduleOf(key.replace(/ .*/, ''))));
-    const matricesLacking = (module: string) =>
-      ['A', 'B'].filter((part) => !this.#parts.has(`${keyOf(module)} ${part}`)).map((part) => `${module}.lora_${part}`);
-    const lacking = [
-      ...adapted.flatMap(matricesLacking),
-      ...saved.filter((module) => !savedModules.has(moduleOf(keyOf(module)))),
-    ];
-    if (lacking.length > 0) throw this.#lacking(lacking);
-  }
-
-  /** Throws ProgramError if the model would start without some of the adapter's weights. */
-  requireAllUsed(): void {
-    // PEFT also saves its copies of a tied head.
-    const isTiedCopy = (name: string) => /\.lm_head\.(token_adapter\.)?(base_layer\.)?weight$/.test(name);
-    const unused = [...this.#unused].map(({ name }) => name).filter((name) => !isTiedCopy(name));
-    if (unused.length === 0) return;
-    const problem = `the adapter has weights that the model lacks: ${listNames(unused)}`;
-    const isMergeable = this.#hasExpertModules && unused.every((name) => name.includes('.experts.'));
+  /** Call once the model has taken its tensors. Each problem includes its advice. */
+  problems(): string[] {
+    const problems: string[] = [];
+    if (this.#lacking.length > 0) {
+      const lacking = listNames(this.#lacking);
+      problems.push(`the adapter does not match its config: its weights lack ${lacking}; download or save it again`);
+    }
+    if (this.#mismatches.length > 0)
+      problems.push(`the adapter does not match its config or base model: ${listNames(this.#mismatches)}`);
+    const unknown = this.#tensors.filter((each) => this.#table.fateOf(each) === undefined).map(({ name }) => name);
+    if (problems.length > 0 || unknown.length === 0) return problems;
+    const isMergeable = this.#hasExpertModules && unknown.every((name) => name.includes('.experts.'));
     const advice = isMergeable
       ? 'an adapter for each expert cannot be continued, so remove lora to merge it'
       : "merge it with PEFT's merge_and_unload, and use the result";
-    throw modelError(this.#source.name, problem, advice);
+    return [`the adapter has weights that the model lacks: ${listNames(unknown)}; ${advice}`];
   }
 
-  #applyToEachExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {
+  /** The file must have each module that the adapter's config selects. */
+  #requireModules(adapted: readonly string[], saved: readonly string[]): void {
+    const keyOf = (module: string) => this.#savedKey(`${module}.weight`);
+    for (const module of adapted) {
+      const absent = ['A', 'B'].filter((part) => !this.#parts.has(`${keyOf(module)} ${part}`));
+      this.#lacking.push(...absent.map((part) => `${module}.lora_${part}`));
+    }
+    const savedKeys = this.#parts.keys().filter((key) => key.endsWith(' saved'));
+    const savedModules = new Set(savedKeys.map((key) => moduleOfParameter(key.replace(/ .*/, ''))));
+    this.#lacking.push(...saved.filter((module) => !savedModules.has(moduleOfParameter(keyOf(module)))));
+  }
+
+  #mergedByExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
     // The adapter may name an expert as the files of the base model do, or as transformers 5 would.
     const layouts = [keys, ...otherKeys].filter(([first]) => first!.includes('*'));
@@ -155,61 +214,65 @@ export class AdapterWeights {
       const names = layouts.map((layout) => layout[at % matricesPerExpert]!.replace('*', expert));
       const matrix = partOf(stack, at * shape[0] * shape[1], shape);
       const merged = this.#withUpdate(matrix, names, false);
-      const targeted = merged ? [] : names.map(moduleOf).filter((module) => targetsModule(this.#source.lora, module));
-      if (targeted.length > 0) throw this.#lacking(targeted.slice(0, 1));
-      return merged ?? matrix;
+      if (merged !== undefined) return merged;
+      const targeted = names.map(moduleOfParameter).find((module) => targetsModule(this.#source.lora, module));
+      if (targeted !== undefined) this.#lacking.push(targeted);
+      return matrix;
     });
     return concatenated(stack.name, stack.shape, matrices);
   }
 
   /** Undefined unless the adapter has a low-rank update for one of `keys`, which are the names of one weight. */
-  #withUpdate(weight: StreamedTensor, keys: readonly string[], isInputsFirst: boolean): StreamedTensor | undefined {
+  #withUpdate(
+    weight: StreamedTensor,
+    keys: readonly string[],
+    isInputsFirst: boolean,
+    fate: Fate = 'loaded',
+  ): StreamedTensor | undefined {
     const key = keys.find((each) => this.#parts.has(`${each} A`) && this.#parts.has(`${each} B`));
     if (key === undefined) return undefined;
-    const a = this.#take(key, 'A')!;
-    const b = this.#take(key, 'B')!;
+    const a = asMatrix(this.#take(key, 'A', fate)!);
+    const b = asMatrix(this.#take(key, 'B', fate)!);
     const { lora } = this.#source;
-    const { parameter } = parseKey(a.name);
-    const { rank, alpha } = sizeIn(lora, targetsParameter(lora, parameter) ? parameter : moduleOf(parameter));
+    const { parameter } = parseAdapterKey(a.name);
+    const { rank, alpha } = sizeIn(lora, targetsParameter(lora, parameter) ? parameter : moduleOfParameter(parameter));
     const [outputs, inputs] = isInputsFirst ? weight.shape.toReversed() : weight.shape;
-    this.#requireShape(a, [rank, inputs!]);
-    this.#requireShape(b, [outputs!, rank]);
+    const isMatrix = this.#hasShape(weight, weight.shape.slice(0, 2));
+    if (!isMatrix || !this.#hasShape(a, [rank, inputs!]) || !this.#hasShape(b, [outputs!, rank])) return weight;
     return isInputsFirst
       ? withLowRankUpdate(weight, transposed(a), transposed(b), alpha / rank)
       : withLowRankUpdate(weight, b, a, alpha / rank);
   }
 
-  #lacking(names: readonly string[]): Error {
-    const problem = `the adapter does not match its config: its weights lack ${listNames(names)}`;
-    return modelError(this.#source.name, problem, 'download or save it again');
-  }
-
-  /** A saved embedding lacks the rows of tokens that were added since. */
-  #resized(saved: StreamedTensor, base: StreamedTensor): StreamedTensor {
-    const [savedRows = 0] = saved.shape;
-    const [rows = 0] = base.shape;
-    if (savedRows === rows) return saved;
-    if (savedRows < rows) return withMeanRows(saved, rows);
-    const problem = `${saved.name} has ${savedRows} rows, but the base model has ${rows}`;
-    throw modelError(this.#source.name, problem, `if tokens were added, set config: { vocab_size: ${savedRows} }`);
-  }
-
-  /** Returns a tensor of the adapter, and marks it as used. */
-  #take(key: string, part: Part): StreamedTensor | undefined {
+  #take(key: string, part: Part, fate: Fate = 'loaded'): FileTensor | undefined {
     const tensor = this.#parts.get(`${key} ${part}`);
-    if (tensor !== undefined) this.#unused.delete(tensor);
+    this.#table.assign(tensor, fate);
     return tensor;
   }
 
   /** The adapters of experts are named after their module, and not after their parameter. */
-  #takeOfExperts(adapterKey: string): StreamedTensor | undefined {
-    const { parameter, part } = parseKey(adapterKey);
+  #takeOfExperts(adapterKey: string): FileTensor | undefined {
+    const { parameter, part } = parseAdapterKey(adapterKey);
     return this.#take(this.#savedKey(parameter), part);
   }
 
-  #requireShape({ name, shape }: StreamedTensor, expected: readonly number[]): void {
-    if (shape.join() === expected.join()) return;
-    const shapes = `[${expected.join(', ')}] here, [${shape.join(', ')}] in the file`;
-    throw modelError(this.#source.name, `the adapter does not match its config or base model: ${name} (${shapes})`);
+  /** Records a problem unless the tensor has the shape. */
+  #hasShape({ name, shape }: StreamedTensor, expected: readonly number[]): boolean {
+    if (shape.join() === expected.join()) return true;
+    this.#mismatches.push(`${name} ([${expected.join(', ')}] here, [${shape.join(', ')}] in the file)`);
+    return false;
   }
+}
+
+function savedKeyOf({ config }: AdapterInfo): (parameter: string) => string {
+  const multimodal = multimodalModels.get(config['model_type']);
+  if (multimodal === undefined) return architectures.get(config['model_type'])?.savedKey ?? String;
+  // The adapter may have been trained on the text model alone.
+  return (name) => multimodal.savedKey(name.replace(/^model\.(?=layers|embed_tokens|norm)/, `${textBackbone}.`));
+}
+
+/** LoRA treats the kernel of a convolution as the matrix `[outputs, inputs × window]`. */
+function asMatrix(tensor: StreamedTensor): StreamedTensor {
+  const [rows = 1, ...others] = tensor.shape;
+  return { ...tensor, shape: [rows, elementsOf(others)] };
 }

@@ -19,8 +19,8 @@ import type { TrainedModel } from '../files/layers-format.ts';
 import { digestBaseFiles, isWorthReferring } from './base-model.ts';
 import type { BuildOptions } from './build-model.ts';
 import { fromPretrained } from './from-pretrained.ts';
-import { fetchWeights } from './load-weights.ts';
 import { fixture, readSafetensors, start } from './testing/fine-tune.ts';
+import { fetchWeights } from './weight-files.ts';
 
 describe('a checkpoint that refers to its base model @integration', function () {
   this.timeout(300_000);

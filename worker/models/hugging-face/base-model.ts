@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { realpath } from 'node:fs/promises';
-import { basename } from 'node:path';
+import { basename, isAbsolute } from 'node:path';
 import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { openFile, type ReadableFile } from '../../checkpoint/file.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
@@ -14,18 +14,19 @@ import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
-import { type ModelLocation, type PretrainedInfo, quantizedShapes } from '../../program/pretrained.ts';
-import { matchQuantized } from '../files/quantized-weights.ts';
+import { type ModelLocation, originOf, type PretrainedInfo } from '../../program/pretrained.ts';
 import type { OpenBase } from '../files/read-model.ts';
 import { parseSafetensors } from '../files/read-weights.ts';
-import { type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
+import { type FileTensor, type StreamedTensor, valuesOf } from '../files/source-tensor.ts';
 import { converted } from '../files/weight-edits.ts';
 import { modelError } from './config.ts';
-import { fetchWeights, matchStateDict } from './load-weights.ts';
+import { matchBaseWeights } from './load-weights.ts';
+import { copiesTensors } from './state-dict.ts';
+import { fetchFiles, fetchWeights } from './weight-files.ts';
 
 /*
- * A checkpoint does not copy the frozen weights that come from the files of its base model. It has the SHA-256 of each
- * file, which is the same for every sharding and in every place.
+ * A checkpoint stores neither the frozen weights that come from the files of its base model, nor the tensors that an
+ * export copies from those files. It has the SHA-256 of each file, which is the same for every sharding and place.
  */
 
 type OnProgress = ((progress: Transfer) => void) | undefined;
@@ -33,16 +34,21 @@ type OnProgress = ((progress: Transfer) => void) | undefined;
 /** Below this, storing the frozen weights costs less than fetching the whole model for each resume. */
 const minFrozenShare = 0.1;
 
+/** The frozen weights that are unchanged from the files of the base model. */
+export function frozenBaseWeights({ weights }: PretrainedInfo, { frozen = [] }: StateLayout): TensorSpec[] {
+  const ofBase = new Set(weights.filter((mapping) => originOf(mapping) === 'base').map(({ name }) => name));
+  return frozen.filter(({ name }) => ofBase.has(name));
+}
+
 /** False if few weights are frozen, such as the selection bias of a router in a full fine-tuning. */
-export function isWorthReferring({ weights }: PretrainedInfo, layout: StateLayout): boolean {
-  const ofBase = new Map(weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
+export function isWorthReferring(info: PretrainedInfo, layout: StateLayout): boolean {
+  const ofModel = new Map(info.weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
   const elements = (tensors: readonly TensorSpec[]) =>
     tensors.reduce(
-      (sum, { name, shape }) => sum + (ofBase.has(name) ? elementsOf(ofBase.get(name)!.quantized ?? shape) : 0),
+      (sum, { name, shape }) => sum + (ofModel.has(name) ? elementsOf(ofModel.get(name)!.quantized ?? shape) : 0),
       0,
     );
-  const unchanged = layout.frozen?.filter(({ name }) => !ofBase.get(name)?.isMerged) ?? [];
-  return elements(unchanged) > minFrozenShare * elements(allTensors(layout));
+  return elements(frozenBaseWeights(info, layout)) > minFrozenShare * elements(allTensors(layout));
 }
 
 /** Hashes the files that `fetchWeights` has returned. Throws ProgramError or StorageError. */
@@ -104,30 +110,24 @@ export interface BaseOptions {
   onProgress?: OnProgress;
 }
 
-/** For the readers of a checkpoint. Only one that reads a referenced weight needs the base model. */
+/** For the readers of a checkpoint. Only one that reads a referenced or copied tensor needs the base model. */
 export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase {
   return ({ model, identity, referenced }, storage) => {
     const pretrained = model!.pretrained!;
+    if (referenced.length === 0 && !copiesTensors(pretrained)) return undefined;
     const { name: place } = location ?? pretrained.source!;
-    const files = identity!.baseFiles!;
+    const files = identity?.baseFiles ?? identity?.copiedFiles;
     // A folder may be on the volume of the checkpoint, which hayate export reaches only through a pod.
     const storages = location === undefined && !isS3(place) ? [storage, defaultStorage] : [defaultStorage];
-    const open = once(() => openVerified(location ?? pretrained.source!, files, storages, onProgress));
-    const match = once(async () => {
-      const stateDict = await open();
-      const layout = { tensors: [], frozen: referenced };
-      return await matchQuantized(layout, quantizedShapes(pretrained), (each) =>
-        matchStateDict(place, each, pretrained, stateDict),
-      );
-    });
-    const sourceOf = async ({ name }: TensorSpec) => {
-      const source = (await match()).sources.get(name);
-      if (source === undefined) throw new StorageError('unusable', `${place} lacks the frozen weight ${name}`);
-      return source;
-    };
+    const needed = referenced.length > 0 ? "the checkpoint's frozen weights" : 'the weights that the export copies';
+    const open = once(() => openVerified(location ?? pretrained.source!, files, { storages, onProgress, needed }));
+    const match = once(async () => matchBaseWeights(pretrained, { tensors: referenced }, await open()));
+    const sourceOf = async ({ name }: TensorSpec) => (await match()).get(name)!;
 
     const mappings = new Map(pretrained.weights.map((mapping) => [mapping.name, mapping]));
-    const sha256 = createHash('sha256').update(JSON.stringify(files)).digest('hex');
+    const sha256 = createHash('sha256')
+      .update(JSON.stringify(files ?? []))
+      .digest('hex');
     const tensors = referenced.map((spec): StreamedTensor => {
       async function* storedChunks(range?: ElementRange) {
         yield* valuesOf(await sourceOf(spec), range);
@@ -142,29 +142,44 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
   };
 }
 
-/** Throws StorageError, and never its subclass for a damaged checkpoint, since an older one would not help. */
+interface Opening {
+  storages: readonly FileAccess[];
+  onProgress: OnProgress;
+  /** Says in an error what the files are needed for. */
+  needed: string;
+}
+
+/**
+ * Throws StorageError, and never its subclass for a damaged checkpoint, since an older one would not help.
+ * @param expected undefined for a full fine-tuning of 0.5, which has not hashed the files that its export copies from
+ */
 async function openVerified(
   location: ModelLocation,
-  expected: readonly BaseFile[],
-  storages: readonly FileAccess[],
-  onProgress: OnProgress,
-): Promise<StreamedTensor[]> {
+  expected: readonly BaseFile[] | undefined,
+  { storages, onProgress, needed }: Opening,
+): Promise<FileTensor[]> {
   const fail = (problem: string, cause?: unknown): never => {
     const advice = 'restore its files, or name a copy of them with hayate export --base-model';
-    const message = `the checkpoint's frozen weights are in ${location.name}, but ${problem}; ${advice}`;
+    const message = `${needed} are in ${location.name}, but ${problem}; ${advice}`;
     throw new StorageError(cause instanceof DataUnavailableError ? 'failed' : 'unusable', message, cause);
   };
-  const isOnHub = location.commit !== undefined;
-  const paths = isOnHub
-    ? await fetchWeights(location, onProgress).catch((cause: Error) => fail(cause.message, cause))
-    : expected.map(({ name }) => joinLocation(location.name, name));
+  const isOnHub = !isS3(location.name) && !isAbsolute(location.name);
+  const names = expected?.map(({ name }) => name);
+  const findPaths = async () => {
+    if (names === undefined) return await fetchWeights(location, onProgress);
+    return isOnHub
+      ? await fetchFiles(location, names, onProgress)
+      : names.map((name) => joinLocation(location.name, name));
+  };
+  const paths = await findPaths().catch((cause: Error) => fail(cause.message, cause));
   const found = await Array.fromAsync(paths, (path) => openIn(isOnHub ? [defaultStorage] : storages, path));
   const missing = paths.find((_, at) => found[at] === undefined);
   if (missing !== undefined) fail(`its file ${basename(missing)} is missing`);
   const files = found as OpenedFile[];
-  const change = baseFileChange(expected, await digestFiles(files, onProgress));
+  const change = expected && baseFileChange(expected, await digestFiles(files, onProgress));
   if (change !== undefined) fail(`its file ${change}`);
-  return (await Array.fromAsync(files, parseSafetensors)).flatMap(({ tensors }) => tensors);
+  const parsed = await Array.fromAsync(files, (file) => parseSafetensors(file, basename(file.path)));
+  return parsed.flatMap(({ tensors }) => tensors);
 }
 
 function once<T>(compute: () => Promise<T>): () => Promise<T> {

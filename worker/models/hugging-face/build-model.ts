@@ -1,14 +1,24 @@
 import { z } from 'zod';
 import type { LayersModel, Tf } from '../../engine/tf.ts';
 import { optionProblems } from '../../program/options.ts';
-import { lineageOf, type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../../program/pretrained.ts';
+import {
+  type InitialAdapter,
+  lineageOf,
+  type PretrainedInfo,
+  pretrainedLayers,
+  type TrainableTokens,
+  type WeightMapping,
+  withNewWeights,
+} from '../../program/pretrained.ts';
 import { listNames } from '../files/initial-weights.ts';
+import { adapterConfigOf } from './adapter-config.ts';
 import { probability, size } from './architectures/architecture.ts';
 import { isWithin, type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
-import { inLayoutOf, isOfExperts } from './state-dict.ts';
+import { isOfExperts } from './state-dict.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
@@ -74,18 +84,18 @@ export function fromConfig(config: Json): ModelBuilder {
 }
 
 /** Where a model's weights and files come from. */
-export interface Origin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
+export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
   /** The added tokens, and those that the adapter has trained. */
-  trainableTokens?: readonly number[];
-  /** Whether the weights have a key, if that is known. An export then has the same layout of experts. */
-  hasKey?: ((key: string) => boolean) | undefined;
+  trainableTokens?: TrainableTokens;
+  /** Undefined if the files were not listed. */
+  tensors?: ModelTensors | undefined;
 }
 
 /** Builds the layers without reading weights, which rank 0 later loads into its state buffer. */
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { trainableTokens = [], hasKey, ...origin }: Origin,
+  { trainableTokens = { embedding: [], head: [] }, tensors, ...origin }: ModelOrigin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
@@ -124,7 +134,7 @@ export function buildModel(
   const problems: string[] = [];
   if (mergedLora !== undefined) problems.push(...mergedLora.contradictions({}));
   else if (adapter === undefined) problems.push(...(lora?.problems() ?? []));
-  else problems.push(...lora!.contradictions(options.lora!), ...lostSavedModules(nn.weights, adapter.modulesToSave));
+  else problems.push(...lora!.contradictions(options.lora!), ...obstaclesToContinuing(nn.weights, adapter, lora!));
   if (adapter !== undefined && lora !== undefined && nn.weights.every(({ role }) => role === 'backbone'))
     problems.push('the adapter targets no module that LoRA can continue; remove lora to merge it');
   if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
@@ -136,32 +146,42 @@ export function buildModel(
   const isRelabeled = labels !== undefined && !keepsLabels(config, labels);
   const isQloraAdapter = adapter !== undefined && lineageOf(config.json).quantization !== undefined;
   const isQuantized = options.quantization !== undefined || (isQloraAdapter && lora !== undefined);
-  const matrices = quantizableShapes(nn.weights, model);
-  const mappings = nn.weights.map((each): WeightMapping => {
+  const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
+  const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
+  const weights = nn.weights.map((each): WeightMapping => {
     // An adapter of experts or of a router refers to the weight by its name, which is no key of a file.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
-      ...each,
-      keys: each.keys.map(savedKey),
-      ...(each.otherKeys && {
-        otherKeys: [...each.otherKeys.map((keys) => keys.map(savedKey)), each.keys, ...each.otherKeys],
-      }),
-      ...(each.role === 'saved' && { adapterKeys: each.keys }),
-      ...(each.tiedTo !== undefined && { tiedTo: savedKey(each.tiedTo) }),
+      ...withSavedKeys(each, savedKey),
       ...(isNew && { role: 'newHead' }),
-      ...(isQuantized && matrices.has(each.name) && { quantized: matrices.get(each.name)! }),
-      ...(mergedLora && { isMerged: true, wasQuantized: isQloraAdapter && matrices.has(each.name) }),
+      ...(isQuantized && isMatrix(each) && { quantized: shapes.get(each.name)! }),
+      ...(mergedLora && { isMerged: true, wasQuantized: isQloraAdapter && isMatrix(each) }),
     };
   });
-  const weights = hasKey ? mappings.map((mapping) => inLayoutOf(mapping, hasKey)) : mappings;
   const unusedModules = architecture.unusedModules?.(settings).map((module) => `${task.backbone}.${module}`);
   const described = { ...origin, weights, unusedModules, config: exportedConfig(config.json, className, labels) };
   const initial = adapter && (lora ?? mergedLora);
   const adapterModules = initial && modulesOf(initial);
-  const info = { ...described, adapterModules, adapterConfig: lora && adapterConfig(described, className, lora) };
+  let info: PretrainedInfo = { ...described, adapterModules, adapterConfig: lora && adapterConfigOf(described, lora) };
+  if (tensors !== undefined) info = withOrigins(info, shapes, tensors);
+  else if (origin.source === undefined) info = withNewWeights(info);
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
+}
+
+/** The files of a model may use other keys than the names of its parameters, which only an adapter's file keeps. */
+function withSavedKeys(mapping: WeightMapping, savedKey: (name: string) => string): WeightMapping {
+  const { keys, otherKeys, tiedTo, tiedKey } = mapping;
+  const isRenamed = otherKeys !== undefined || keys.some((key) => savedKey(key) !== key);
+  return {
+    ...mapping,
+    keys: keys.map(savedKey),
+    ...(otherKeys && { otherKeys: [...otherKeys.map((layout) => layout.map(savedKey)), keys, ...otherKeys] }),
+    ...(isRenamed && { adapterKeys: keys }),
+    ...(tiedTo !== undefined && { tiedTo: savedKey(tiedTo) }),
+    ...(tiedKey !== undefined && { tiedKey: savedKey(tiedKey) }),
+  };
 }
 
 function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
@@ -170,24 +190,24 @@ function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
   return { adapted: [...modules, ...routers], saved: targets.modulesThatAre('saved') };
 }
 
-/** PEFT can save any module in full. A continued adapter would be exported without those that only PEFT can save. */
-function lostSavedModules(mappings: readonly WeightMapping[], modulesToSave: readonly string[]): string[] {
+/** Why an adapter can only be merged, if it can. */
+function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: InitialAdapter, lora: LoraTargets) {
   const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
-  const lost = frozenKeys.filter((key) => isWithin(key, modulesToSave));
-  if (lost.length === 0) return [];
+  // PEFT can train any module in full.
+  const untrainable = frozenKeys.filter((key) => isWithin(key, adapter.modulesToSave));
+  const obstacles: string[] = [];
+  if (untrainable.length > 0) obstacles.push(`has saved ${listNames(untrainable)} in full`);
+  if (lora.tiesHead && lora.adapted.modules.includes('lm_head'))
+    obstacles.push('shares the low-rank matrices of the embedding with lm_head (ensure_weight_tying)');
   const advice = 'remove lora to merge it and train all weights';
-  return [`the adapter has saved ${listNames(lost)} in full, which LoRA cannot continue; ${advice}`];
+  return obstacles.map((obstacle) => `the adapter ${obstacle}, which LoRA cannot continue; ${advice}`);
 }
 
-/** The shapes of the weights that bitsandbytes quantizes in transformers, and of the experts, by name. */
-function quantizableShapes(mappings: readonly WeightMapping[], model: LayersModel): Map<string, number[]> {
-  const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
-  const quantizable = mappings.filter((mapping) => {
-    const { name, role } = mapping;
-    const isLinear = name.endsWith('kernel') && shapes.get(name)?.length === 2;
-    return (isLinear || isOfExperts(mapping)) && role === 'backbone' && !name.startsWith('lm_head/');
-  });
-  return new Map(quantizable.map(({ name }) => [name, shapes.get(name)!]));
+/** QLoRA quantizes the weights that bitsandbytes quantizes in transformers, and the experts. */
+function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefined): boolean {
+  const { name, role } = mapping;
+  const isLinear = name.endsWith('kernel') && shape?.length === 2;
+  return (isLinear || isOfExperts(mapping)) && role === 'backbone' && !name.startsWith('lm_head/');
 }
 
 const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;
@@ -229,39 +249,5 @@ function exportedConfig(json: Json, className: string, labels?: readonly string[
     torch_dtype: undefined,
     // It names Python files, which an export does not have.
     auto_map: undefined,
-  };
-}
-
-function adapterConfig(
-  { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
-  className: string,
-  lora: LoraTargets,
-): Json {
-  const { options } = lora;
-  const { modules, parameters } = lora.adapted;
-  const sizes = [...modules, ...parameters].map((name) => ({ name, ...lora.sizeOf(name) }));
-  const patternOf = (setting: 'rank' | 'alpha') => {
-    const others = sizes.filter((size) => size[setting] !== options[setting]);
-    return others.length > 0 ? Object.fromEntries(others.map((size) => [size.name, size[setting]])) : undefined;
-  };
-  const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(moduleOf));
-  const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
-  return {
-    peft_type: 'LORA',
-    task_type: isCausal(className) ? 'CAUSAL_LM' : null,
-    base_model_name_or_path: source?.name ?? null,
-    revision: source?.commit ?? null,
-    r: options.rank,
-    lora_alpha: options.alpha,
-    lora_dropout: options.dropout,
-    rank_pattern: patternOf('rank'),
-    alpha_pattern: patternOf('alpha'),
-    target_modules: modules,
-    ...(parameters.length > 0 && { target_parameters: parameters }),
-    modules_to_save: saved.size > 0 ? [...saved] : null,
-    ...(tokenRows.length > 0 && {
-      trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [moduleOf(each), each.tokenIds])),
-    }),
-    fan_in_fan_out: config['model_type'] === 'gpt2',
   };
 }

@@ -1,18 +1,19 @@
 import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
-import { baseFile } from '../../checkpoint/identity.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { rejectUnknownKeys } from '../../data/samples.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';
-import { copiedFiles, lineageOf, type PretrainedSource } from '../../program/pretrained.ts';
+import { copiedFiles, lineageOf, type PretrainedSource, type TrainableTokens } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
+import { vocabularyOf } from './adapter-weights.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
-import { peekKeys, weightsFileOf, weightsFiles } from './load-weights.ts';
 import { openModelFiles } from './model-source.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
 import { maxBytesOf, type Repository } from './repository.ts';
@@ -23,6 +24,7 @@ import {
   withAddedTokens,
   withChatTemplate,
 } from './tokenizer-files.ts';
+import { hasWeights, type ListedWeights, listWeights, type WeightsKind } from './weight-files.ts';
 
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
@@ -64,8 +66,8 @@ export function allowMissingWeights(isAllowed = true): void {
 
 /**
  * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
- * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config and
- * tokenizer. The result of `build` gets the weights when training starts. Of a multimodal model, it is the text model.
+ * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config, its
+ * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. Of a multimodal model, it is the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
@@ -98,9 +100,10 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const throwMissing = (file: string): never => {
     throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
-  const overridden = overriddenConfig(name, json ?? throwMissing('config.json'), options.config);
-  // A job that resumes from a checkpoint needs no weights in the cache.
-  if (needsWeights && base.unavailable === undefined) weightsFileOf(base);
+  const stated = overriddenConfig(name, json ?? throwMissing('config.json'), options.config);
+  const listed = await list(base, 'model');
+  const adapterTensors = adapter && (await list(adapter.repository, 'adapter'))?.tensors;
+  const overridden = withTablesOfFiles(stated, options.config, listed, adapterTensors);
   checkCopiedFiles(name, published);
 
   const { addedTokens = [], chatTemplate } = options;
@@ -110,8 +113,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const added =
     addedTokens.length > 0 ? await withAddedTokens(published, overridden, addedTokens, template) : undefined;
   const paths = added?.paths ?? published;
-  const trainableTokens = [...new Set([...(adapter?.tokenIds ?? []), ...(added?.ids ?? [])])];
-  const config = withRowsFor(trainableTokens, overridden);
+  const trainableTokens = trainableTokensOf(overridden, adapter?.tokenIds, added?.ids);
+  const config = withRowsFor(Object.values(trainableTokens).flat(), overridden);
   const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
 
@@ -122,12 +125,13 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       Object.entries(contents).map(([file, each]) => [file, gzipSync(each).toString('base64')]),
     );
   };
+  const isListed = listed !== undefined && (adapter === undefined || adapterTensors !== undefined);
   const origin = {
     source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
     ...((adapter !== undefined || added !== undefined) && { growsEmbeddings: true }),
     trainableTokens,
-    hasKey: hasExperts(config.settings) ? await peekKeys(base) : undefined,
+    tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;
   return {
@@ -147,14 +151,50 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   };
 }
 
-const hasExperts = (settings: Json) => Object.keys(settings).some((key) => key.endsWith('_experts'));
+async function list(repository: Repository, kind: WeightsKind): Promise<ListedWeights | undefined> {
+  return needsWeights || hasWeights(repository, kind) ? await listWeights(repository, kind) : undefined;
+}
+
+const isTied = ({ settings }: ParsedConfig) => settings['tie_word_embeddings'] === true;
+
+/**
+ * The files decide two settings, unless the user overrides them. transformers does not tie a head that is stored with
+ * other values than the embedding, and PEFT needs a base model that is resized to the tables of its adapter.
+ */
+function withTablesOfFiles(
+  config: ParsedConfig,
+  overrides: Json = {},
+  base: ListedWeights | undefined,
+  adapter: readonly FileTensor[] = [],
+): ParsedConfig {
+  const rows = vocabularyOf(adapter);
+  const ofFiles = {
+    ...(base?.hasOwnHead && isTied(config) && { tie_word_embeddings: false }),
+    ...(rows !== undefined && rows !== config.settings['vocab_size'] && { vocab_size: rows }),
+  };
+  const given = { ...overrides, ...(isObject(overrides['text_config']) && overrides['text_config']) };
+  const changes = Object.entries(ofFiles).filter(([setting]) => !(setting in given));
+  if (changes.length === 0) return config;
+  return parseConfig(config.name, withOverrides(config.json, Object.fromEntries(changes)));
+}
+
+/** PEFT gives a tied head the tokens of the embedding, unless the adapter names others for the head. */
+function trainableTokensOf(
+  config: ParsedConfig,
+  ofAdapter: TrainableTokens = { embedding: [], head: [] },
+  added: readonly number[] = [],
+): TrainableTokens {
+  const { embedding } = ofAdapter;
+  const head = isTied(config) && ofAdapter.head.length === 0 ? embedding : ofAdapter.head;
+  return { embedding: [...new Set([...embedding, ...added])], head: [...new Set([...head, ...added])] };
+}
 
 /** The small files of a whole model, or of an adapter together with its base model. */
 interface ModelFiles {
   /** Has the weights of the whole model. */
   base: Repository;
   source: PretrainedSource;
-  adapter?: AdapterConfig;
+  adapter?: AdapterConfig & { repository: Repository };
   /** Undefined if config.json is missing. */
   json: Json | undefined;
   /** Of the files that an export copies. */
@@ -164,23 +204,22 @@ interface ModelFiles {
 async function openFiles(name: string, revision: string | undefined): Promise<ModelFiles> {
   const repository = await openModelFiles(name, revision);
   const { names, source } = repository;
-  // A folder with both is the base model into which an adapter was exported, unless it is named as that job's model.
-  const isWhole = weightsFiles.model.some((file) => names.includes(file)) && source.job === undefined;
-  if (isWhole || !names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
+  if (!names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
 
   const adapter = parseAdapterConfig(name, (await readJson(name, repository, 'adapter_config.json'))!);
-  if (needsWeights && repository.unavailable === undefined) weightsFileOf(repository, 'adapter');
-  const base = await openBase(name, adapter.base);
+  // transformers applies an adapter to the whole model in its folder, if there is one. On the Hub, it never does.
+  const holdsBase = source.commit === undefined && names.includes('config.json') && hasWeights(repository, 'model');
+  const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
   const ownPaths = await fetchAll(repository, copiedFiles);
   // The files of two tokenizers must not be mixed.
   const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
   // Hayate's adapters have the config that they were trained with, including its overrides and labels.
   const trainedWith = await readJson(name, repository, 'base_config.json');
-  const baseFiles = baseFile.array().safeParse(lineageOf(trainedWith ?? {}).baseFiles).data;
+  const { baseFiles } = lineageOf(trainedWith ?? {});
   return {
     base: base.base,
     source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
-    adapter,
+    adapter: { ...adapter, repository },
     json: trainedWith ?? base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
   };

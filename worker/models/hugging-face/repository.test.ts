@@ -51,6 +51,18 @@ describe('a model on the Hugging Face Hub', function () {
     await assert.rejects((await open()).fetch(['config.json']), /test\/llama is not in the cache, and http/);
   });
 
+  it('comes from the cache if its repository has turned private, or has lost the commit', async () => {
+    await download();
+    for (const status of [401, 404]) {
+      server.status = status;
+      await download();
+      const repository = await open({}, commit);
+      await repository.fetch(['model.safetensors']);
+      await assert.rejects(repository.fetch(['config.json']), new RegExp(`is private \\(HTTP ${status}\\)`));
+      await assert.rejects(open({}, 'v2'), /has no revision v2/);
+    }
+  });
+
   it('is cached in the temporary directory if the cache is not writable', async () => {
     const path = await download({ HF_HUB_CACHE: '/dev/null/hub', TMPDIR: env.HF_HOME });
     assert.ok(path.startsWith(join(env.HF_HOME, 'huggingface/hub')), path);

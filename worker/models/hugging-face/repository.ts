@@ -1,5 +1,6 @@
 import { readdirSync, type Stats, statSync } from 'node:fs';
 import { basename, isAbsolute, join, resolve } from 'node:path';
+import type { ReadableFile } from '../../checkpoint/file.ts';
 import { asUnavailable, DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
@@ -22,12 +23,12 @@ export interface Repository {
   weightsBytes?: number;
   /** Set if the folder was described by another thread, which may be the only one that can read the weights. */
   weightsDigest?: string;
-  /** Set if the Hub is unavailable, so that `names` has only the cached files. */
-  unavailable?: DataUnavailableError;
+  /** Set if the Hub is unavailable or refuses the commit, so that `names` has only the cached files. */
+  unavailable?: Error;
   /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
   fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
-  /** Set if `fetch` would download weights. Reads at most the first `bytes` of a file instead. */
-  readStart?: (name: string, bytes: number) => Promise<Buffer>;
+  /** Opens a file that `fetch` would have to download, for reading ranges of it. Undefined for any other file. */
+  openRemote?: (name: string) => ReadableFile | undefined;
 }
 
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
@@ -77,7 +78,7 @@ export async function openRepository(name: string, revision: string | undefined,
   const open = (at: string, movedTo?: string) =>
     openHub(name, at, env).catch((cause: unknown) => {
       if (!(cause instanceof ProgramError) || movedTo === undefined) throw cause;
-      const problem = `this job uses commit ${at} of ${name}, which is gone from the Hub, where ${revision ?? 'main'} is now ${movedTo}; restore that commit, or start a new job without checkpoint.resumeFrom`;
+      const problem = `this job uses commit ${at} of ${name}, which is gone from the Hub, where ${revision ?? 'main'} is now ${movedTo}; if that commit has the same weights, set revision to it and keep checkpoint.resumeFrom; otherwise restore the former commit, or start a new job`;
       throw invalid(problem, cause);
     });
   return await openPinned(name, revision ?? 'main', pinRevision, open, ({ source }) => source.commit);
@@ -102,10 +103,11 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
-    if (error instanceof DataUnavailableError) return error;
+    // As in transformers, the cache also answers for a repository that has turned private or has lost the commit.
+    if (error instanceof DataUnavailableError || error instanceof ProgramError) return error;
     throw error;
   });
-  if (listing instanceof DataUnavailableError) return openCached(model, cache, revision, listing);
+  if (listing instanceof Error) return openCached(model, cache, revision, listing);
   const { commit, files } = listing;
   const fetch: Repository['fetch'] = async (names, onProgress) => {
     const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
@@ -127,13 +129,14 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   };
   const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
   const names = files.map(({ name }) => name);
-  const readStart = async (name: string, bytes: number) =>
-    Buffer.concat(await Array.fromAsync(client.download(commit, name, () => {}, bytes)));
-  const mayDownload = names.some((name) => isWeights(name) && cache.find(commit, name) === undefined);
-  return { source: { name: model, commit }, names, weightsBytes, fetch, ...(mayDownload && { readStart }) };
+  const openRemote = (name: string) => {
+    const file = files.find((each) => each.name === name);
+    return file && cache.find(commit, name) === undefined ? client.openRanges(commit, file) : undefined;
+  };
+  return { source: { name: model, commit }, names, weightsBytes, fetch, openRemote };
 }
 
-function openCached(model: string, cache: HubCache, revision: string, unavailable: DataUnavailableError): Repository {
+function openCached(model: string, cache: HubCache, revision: string, unavailable: Error): Repository {
   const commit = cache.commitOf(revision);
   if (commit === undefined) throw unavailable;
   const fetch = async (names: readonly string[]) => cachedPaths(cache, commit, names, () => unavailable);

@@ -286,6 +286,22 @@ describe('an adapter as the model @integration', function () {
     assert.match(messages![0]!, /^all \d+ weights of the model come from \S+qwen3 and the adapter of /);
   });
 
+  it('may repeat the settings of rsLoRA, which its export keeps', async () => {
+    const continued = await train(withSettings({ use_rslora: true }), { lora });
+    const exported = await continued.write();
+    assertClose((await train(exported, { lora })).before, continued.after, 'the new adapter');
+    assertClose((await train(await continued.write(exactMerge))).before, continued.after, 'the merged export');
+  });
+
+  it('may repeat target modules that its other settings limit', async () => {
+    const firstLayer = { ...lora, targetModules: ['layers.0.self_attn.q_proj', 'layers.0.mlp.up_proj'] };
+    const folder = await (await train(fixture('qwen3'), { lora: firstLayer })).write();
+    const limited = { target_modules: lora.targetModules, layers_to_transform: 0 };
+    const json = { ...readJson(folder, 'adapter_config.json'), ...limited };
+    writeFileSync(join(folder, 'adapter_config.json'), JSON.stringify(json));
+    await train(folder, { lora });
+  });
+
   it("keeps the update of experts whose module has another name in the base model's files", async () => {
     await addMixtral();
     const { after, write } = await train(fixture('mixtral'), { lora: { rank: 2, targetModules: 'all-linear' } });
@@ -338,14 +354,16 @@ describe('an adapter as the model @integration', function () {
     it(`is not merged if it lacks a module of ${JSON.stringify(settings)}`, () =>
       assert.rejects(train(withSettings(settings)), lacking));
 
-  it('is merged, but not continued, if it has added rows to frozen embeddings', async () => {
+  it('keeps the tables that it has saved beside its matrices, also when it is continued', async () => {
     const saving = { lora: { modulesToSave: ['embed_tokens', 'lm_head'] } };
     const { after, write } = await train(withTokenizer('llama3'), saving, { addedTokens: ['<yes>'] });
     const folder = await write();
     const json = { ...readJson(folder, 'adapter_config.json'), modules_to_save: null };
     writeFileSync(join(folder, 'adapter_config.json'), JSON.stringify(json));
     assertClose((await train(folder)).before, after, 'the merged adapter');
-    await assert.rejects(train(folder, { lora: {} }), /added rows to model\.embed_tokens\.weight.*remove lora/);
+    const continued = await train(folder, { lora: {} });
+    assertClose(continued.before, after, 'the continued adapter');
+    assertClose((await train(await continued.write())).before, continued.after, 'the new adapter');
   });
 
   it('is loaded from the Hub', async () => {
@@ -371,13 +389,11 @@ describe('an adapter as the model @integration', function () {
     assert.notDeepEqual(await weightOf(merged), widenBfloat16(roundToHalves(exact, 'bfloat16')));
   });
 
-  it('is not merged into a folder that also has the whole model', async () => {
-    const folder = withSettings({});
+  it('is applied to the whole model in its own folder, as in transformers', async () => {
+    const folder = withSettings({ base_model_name_or_path: '/no/such' });
     cpSync(fixture('qwen3'), folder, { recursive: true });
     assert.ok(existsSync(join(folder, 'adapter_config.json')));
-    const { before, messages } = await train(folder);
-    assertClose(before, first.before, 'the base model');
-    assert.match(messages!.join(), /in the file, but not in the model: adapter_model\.safetensors/);
+    assertClose((await train(folder)).before, first.after, 'the model with its adapter');
   });
 });
 

@@ -1,5 +1,7 @@
 import type { PretrainedInfo, WeightMapping } from '../../program/pretrained.ts';
-import { isTextWeight, multimodalModels } from './multimodal.ts';
+import type { FileTensor } from '../files/source-tensor.ts';
+import { isTextWeight, multimodalModels, textBackbone } from './multimodal.ts';
+import type { TensorTable } from './tensor-table.ts';
 
 /*
  * Which entries of a PyTorch state dict belong to which weight, both for loading and for the export.
@@ -41,12 +43,54 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
-/** Whether the files may have weights that training does not use, such as those for images. An export copies them. */
-export const mayPassOnWeights = ({ config, unusedModules = [] }: UnusedWeights) =>
-  multimodalModels.has(config['model_type']) || unusedModules.length > 0;
+/** Qwen's layers for multi-token prediction and for images, which its text models also have in their files. */
+const ignoredByTextModels = /^(mtp|model\.visual)\./;
 
-/** Whether `key` is one of those. */
-export function isPassedOn({ config, unusedModules = [] }: UnusedWeights, key: string): boolean {
+/** Whether training does not use the tensor `key`, such as a weight for images. An export copies such tensors. */
+export function isCopied({ config, unusedModules = [] }: UnusedWeights, key: string): boolean {
   const isOfOtherModality = multimodalModels.has(config['model_type']) && !isTextWeight(key);
-  return isOfOtherModality || unusedModules.some((module) => key.startsWith(`${module}.`));
+  const isOfUnusedModule = unusedModules.some((module) => key.startsWith(`${module}.`));
+  return isOfOtherModality || isOfUnusedModule || ignoredByTextModels.test(key);
+}
+
+/** Whether an export of the whole model copies tensors from the files of the base model. */
+export function copiesTensors({ source, copiedFrom, config, unusedModules = [] }: PretrainedInfo): boolean {
+  if (copiedFrom !== undefined) return copiedFrom.length > 0;
+  // Without a listing of the files, only the config can tell.
+  return source !== undefined && (multimodalModels.has(config['model_type']) || unusedModules.length > 0);
+}
+
+/** Constants that older versions of transformers saved with the weights. */
+const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
+
+/** The tensors of a model's files, under the keys that transformers finds them by. */
+export class StateDict {
+  /** The tensors that an export copies. */
+  readonly copied: FileTensor[] = [];
+  readonly #byKey = new Map<string, FileTensor>();
+
+  /** Records the fates that do not depend on the weights of the model. */
+  constructor(info: UnusedWeights, tensors: readonly FileTensor[], table: TensorTable) {
+    const { savedKey = String } = multimodalModels.get(info.config['model_type']) ?? {};
+    // transformers reads the shards in order and ignores the index, so the last tensor of a name wins.
+    const lastOfName = new Map(tensors.map((tensor) => [tensor.name, tensor]));
+    for (const tensor of tensors) {
+      // Early BERT checkpoints say gamma and beta.
+      const key = savedKey(tensor.name)
+        .replace(/\.gamma$/, '.weight')
+        .replace(/\.beta$/, '.bias');
+      if (lastOfName.get(tensor.name) !== tensor) table.assign(tensor, 'replaced');
+      else if (isCopied(info, tensor.name)) this.copied.push(tensor);
+      else if (buffers.test(key)) table.assign(tensor, 'buffer');
+      else this.#byKey.set(key, tensor);
+    }
+    for (const tensor of this.copied) table.assign(tensor, 'copied');
+  }
+
+  /** The keys of a base model, such as GPT2Model, lack the first component. Qwen3.5's text model may have one more. */
+  find(key: string): FileTensor | undefined {
+    const withoutPrefix = key.slice(key.indexOf('.') + 1);
+    const inMultimodalModel = key.replace(/^model\b/, textBackbone);
+    return this.#byKey.get(key) ?? this.#byKey.get(withoutPrefix) ?? this.#byKey.get(inMultimodalModel);
+  }
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { safetensorsHeader } from '../../checkpoint/format.ts';
 import { ChatTemplate } from '../../data/text/chat-template.ts';
 import { readTokens } from '../../data/text/corpus.ts';
 import { labelBit } from '../../data/text/encode.ts';
@@ -40,7 +41,7 @@ describe("a pretrained model's tokenizer", function () {
     mkdirSync(folder);
     for (const [name, json] of Object.entries({ ...files, config, tokenizer }))
       writeFileSync(join(folder, `${name}.json`), JSON.stringify(json));
-    writeFileSync(join(folder, 'model.safetensors'), '');
+    writeFileSync(join(folder, 'model.safetensors'), safetensorsHeader([], {}));
     return (await fromPretrained(folder)).tokenizer;
   }
   const openWith = (tokenizer_config: object) => open({ file: 'byte_level', files: { tokenizer_config } });

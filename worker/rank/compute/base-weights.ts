@@ -3,16 +3,12 @@ import { chunkBytes, type StateLayout, totalBytes } from '../../checkpoint/state
 import type { CompiledTraining } from '../../compile/build.ts';
 import { elementsOf, type Handle } from '../../engine/tensor.ts';
 import { AllReduceError } from '../../errors/all-reduce-error.ts';
-import { ProgramError } from '../../errors/program-error.ts';
 import type { HostTensor, Shard, StateTensor } from '../../graph/saved-model.ts';
 import type { PieceReceivers, PieceSender } from '../../membership/transfer/pieces.ts';
-import { listNames } from '../../models/files/initial-weights.ts';
-import { matchQuantized } from '../../models/files/quantized-weights.ts';
 import { weightsError } from '../../models/files/read-weights.ts';
 import { loadReads, planReads, type Read } from '../../models/files/sharded-reading.ts';
 import type { SourceTensor } from '../../models/files/source-tensor.ts';
-import { matchStateDict, openStateDict } from '../../models/hugging-face/load-weights.ts';
-import { quantizedShapes } from '../../program/pretrained.ts';
+import { matchBaseWeights, openChecked } from '../../models/hugging-face/load-weights.ts';
 import { padded } from '../../step/state-transfer.ts';
 
 export interface ReadBaseRequest {
@@ -76,17 +72,10 @@ export class BaseWeights {
     this.#sources = undefined;
   }
 
-  /** An initial adapter changes none of these weights, so it need not exist any more. */
   async #match(names: ReadonlySet<string>): Promise<ReadonlyMap<string, SourceTensor>> {
     const pretrained = this.#training.model.pretrained!;
-    const source = pretrained.source!;
-    const stateDict = await openStateDict(source);
     const layout = { tensors: this.#training.initializers.frozen!.filter(({ name }) => names.has(name)) };
-    const { sources, missing } = await matchQuantized(layout, quantizedShapes(pretrained), (each) =>
-      matchStateDict(source.name, each, pretrained, stateDict),
-    );
-    if (missing.length === 0) return sources;
-    throw new ProgramError('badWeights', `${source.name} lacks the frozen weights ${listNames(missing)}`);
+    return matchBaseWeights(pretrained, layout, await openChecked(pretrained.source!, 'model'));
   }
 }
 

@@ -89,6 +89,8 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
   /** Whether a new job should leave its frozen weights to these files. */
   isReferenced?: boolean;
+  /** See `PretrainedInfo.copiedFrom`. */
+  copiedFrom?: readonly string[] | undefined;
 }
 
 /** Compute thread → main thread. */

@@ -37,7 +37,6 @@ import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
-import { initialWeightsSource } from '../../models/files/initial-weights.ts';
 import { isWorthReferring } from '../../models/hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../models/hugging-face/load-weights.ts';
 import { failureOf, withDoctorHint } from '../../program/classify.ts';
@@ -45,6 +44,7 @@ import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../../program/parameters.ts';
+import { initialWeightsSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
@@ -250,7 +250,13 @@ class Compute {
     checkDeclaredSize(pretrained, initializers);
     const names = new Set(pretrained.weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
     const isReferenced = isWorthReferring(pretrained, initializers);
-    this.#post({ kind: 'pretrained', source: pretrained.source, names, isReferenced });
+    this.#post({
+      kind: 'pretrained',
+      source: pretrained.source,
+      names,
+      isReferenced,
+      copiedFrom: pretrained.copiedFrom,
+    });
   }
 
   async #initialize(request: InitializeRequest): Promise<void> {

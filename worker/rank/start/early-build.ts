@@ -22,6 +22,7 @@ export class EarlyBuild {
       executables: withMemoryCache(executables, store),
       pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
       describeFolder: async (name) => await (await attached).describeFolder(name),
+      listWeights: async (request) => await (await attached).listWeights(request),
       onNotice: (notice) => void attached.then(({ onNotice }) => onNotice(notice)),
       onFailure: (error) => void attached.then(({ onFailure }) => onFailure(error)),
     });

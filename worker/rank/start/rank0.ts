@@ -3,6 +3,7 @@ import type { Rank0Questions } from '../../io/hub/rank0.ts';
 import type { Member } from '../../membership/member.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
+import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
 import { earlierModelRequest } from '../state/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
@@ -17,18 +18,23 @@ export interface Rank0 extends Rank0Questions {
 export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
-  // A folder is read once, so that all ranks and threads see the same files.
-  const folders = new Map<string, Promise<string>>();
   const describe = async (name: string) => JSON.stringify(await describeFolder(name, earlierModelRequest(attempt)));
   const [address] = config.replacement?.survivors ?? [];
   const survivor = address === undefined ? undefined : new RecoveryPeer(address, retained.credentials);
   return {
     pinRevision: (revision, proposed) => failure.race(pinRevision(revision, proposed)),
-    describeFolder: (name) => {
-      if (!folders.has(name)) folders.set(name, describe(name));
-      return folders.get(name)!;
-    },
+    describeFolder: answeredOnce(describe),
+    listWeights: answeredOnce(answerListWeights),
     executables: openRank0Store(cacheDirectory(attempt), (message) => log.warn(message), survivor),
+  };
+}
+
+/** The files of a model are read once, so that all ranks and threads build the same model. */
+function answeredOnce(answer: (question: string) => Promise<string>): typeof answer {
+  const answers = new Map<string, Promise<string>>();
+  return (question) => {
+    if (!answers.has(question)) answers.set(question, answer(question));
+    return answers.get(question)!;
   };
 }
 
@@ -36,7 +42,8 @@ export function localRank0(attempt: Attempt): Rank0 {
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   return {
     pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),
-    describeFolder: (name) => failure.race(member.describeFolder(name)),
+    describeFolder: (name) => failure.race(member.describeModel('describeFolder', name)),
+    listWeights: (request) => failure.race(member.describeModel('listWeights', request)),
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }

@@ -35,7 +35,7 @@ import { diagnose } from '../fabric/diagnosis.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import { withNewestSnapshot } from '../rollback.ts';
-import { checkBaseFiles, loadBaseModel } from '../state/base-model.ts';
+import { identifyBaseFiles, loadBaseModel } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
@@ -153,10 +153,11 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     initialWeights,
   );
   const newest = await withNewestSnapshot(attempt, retained, ranks, held, withProgram);
-  // A job that only evaluates a base model neither reads nor writes its digests.
-  const needsDigests = referenced.length > 0 && held.outcome === undefined && (isRestored || !onlyEvaluates(config));
-  const baseFiles = config.rank === 0 && needsDigests ? await checkBaseFiles(attempt, pretrained, newest) : undefined;
-  const identityAt = (start: TrainingState) => withDuration({ ...withProgram, baseFiles }, start, steps(start));
+  const baseFiles = await identifyBaseFiles(attempt, pretrained, newest, {
+    isRestored,
+    refersToBase: referenced.length > 0,
+  });
+  const identityAt = (start: TrainingState) => withDuration({ ...withProgram, ...baseFiles }, start, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {
     state: local,

@@ -1,5 +1,6 @@
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
-import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
+import { type BaseFile, baseFileChange, type JobIdentity } from '../../checkpoint/identity.ts';
 import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
 import { wholeTensor } from '../../checkpoint/shards.ts';
 import { specOf } from '../../checkpoint/state-buffer.ts';
@@ -146,10 +147,31 @@ async function broadcastPieces(exchange: PieceExchange, tensors: readonly HostTe
 const concurrentSends = 8;
 
 /**
+ * The digests of the base model's files that the job depends on, for the identity in its checkpoints. Only rank 0
+ * computes them.
+ * @throws WorkerError or StorageError
+ */
+export async function identifyBaseFiles(
+  context: Context,
+  pretrained: PretrainedFiles,
+  restored: Restored,
+  { isRestored, refersToBase }: { isRestored: boolean; refersToBase: boolean },
+): Promise<Pick<JobIdentity, 'baseFiles' | 'copiedFiles'>> {
+  const { config } = context;
+  // A job that only evaluates a base model neither reads nor writes its digests.
+  if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
+  const { baseFiles, copiedFiles } = restored.identity ?? {};
+  // Once training has finished, only the export reads the files, and the export verifies them itself.
+  if (restored.outcome !== undefined) return { baseFiles, copiedFiles };
+  if (refersToBase) return { baseFiles: await checkBaseFiles(context, pretrained, restored) };
+  return { copiedFiles: copiedFiles ?? (await pretrained.digestsOfCopies()) };
+}
+
+/**
  * On rank 0: returns the digests of the base model's files.
  * @throws WorkerError unless they are those of the checkpoint or snapshot; StorageError
  */
-export async function checkBaseFiles(
+async function checkBaseFiles(
   { config }: Context,
   pretrained: PretrainedFiles,
   { identity, state, otherJob }: Restored,

@@ -16,8 +16,8 @@ import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import { shardNamesOf } from '../../models/files/read-weights.ts';
 import { digestBaseFiles } from '../../models/hugging-face/base-model.ts';
 import { parseJson } from '../../models/hugging-face/config.ts';
-import { fetchWeights, weightsFiles } from '../../models/hugging-face/load-weights.ts';
 import { type DownloadProgress, maxBytesOf } from '../../models/hugging-face/repository.ts';
+import { fetchFiles, fetchWeights, weightsFiles } from '../../models/hugging-face/weight-files.ts';
 import { failureOf } from '../../program/classify.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
@@ -48,6 +48,7 @@ export class PretrainedFiles {
   #isNewJob: Promise<boolean> | undefined;
   #paths: Promise<string[]> | undefined;
   #digests: Promise<BaseFile[]> | undefined;
+  #digestsOfCopies: Promise<BaseFile[]> | undefined;
 
   /** @param onProgress may throw to cancel the download */
   constructor(
@@ -63,8 +64,8 @@ export class PretrainedFiles {
   /** Downloads them unless the job has a checkpoint, which may not need them. Throws WorkerError or StorageError. */
   async prefetch(): Promise<void> {
     const { config } = this.#context;
-    if (config.rank === 0 && (await this.fetchIfNewJob()) && this.isReferenced && !onlyEvaluates(config))
-      await this.digests();
+    if (config.rank > 0 || !(await this.fetchIfNewJob()) || onlyEvaluates(config)) return;
+    await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }
 
   /** On rank 0: throws WorkerError if the model is an adapter that was trained on other weights than its base has. */
@@ -104,6 +105,18 @@ export class PretrainedFiles {
     const change = baseFileChange(first, await digest());
     if (change === undefined) return first;
     throw new StorageError('failed', `while ${this.source!.name} was read, its file ${change}`);
+  }
+
+  /**
+   * On rank 0: downloads and hashes the files from which the export copies tensors. Undefined if it copies none.
+   * @throws WorkerError or StorageError
+   */
+  async digestsOfCopies(): Promise<BaseFile[] | undefined> {
+    const { source, copiedFrom = [] } = this.#weights ?? {};
+    if (copiedFrom.length === 0) return undefined;
+    const digest = async () =>
+      await digestBaseFiles(await fetchFiles(source!, copiedFrom, this.#onProgress), this.#onProgress);
+    return await (this.#digestsOfCopies ??= digest().catch(throwAsWorkerError));
   }
 
   /** On rank 0: whether the job starts from these files. If so, it waits for their download. */

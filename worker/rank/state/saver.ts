@@ -202,7 +202,8 @@ export class Saver {
     const { tensors: frozen, referenced = [] } = this.#frozen;
     // The best model may be that of an earlier job, which had the base model in another place.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
-    const isInFiles = referenced.length > 0 || hasShardedWeights({ ...state, frozen });
+    const needsBaseModel = referenced.length > 0 || this.#identity?.copiedFiles !== undefined;
+    const isInFiles = needsBaseModel || hasShardedWeights({ ...state, frozen });
     const model = isInFiles
       ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
       : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
@@ -218,13 +219,8 @@ export class Saver {
       const allBytes = (best === undefined ? 1 : 2) * modelBytes;
       if (allBytes > smallStateBytes) onProgress?.({ bytes: modelsDone * modelBytes + bytes, totalBytes: allBytes });
     };
-    const options = {
-      removesOtherFormats: true,
-      onProgress: reporting(0),
-      ...(onProgress && { onDownload: onProgress }),
-    };
-    const baseFiles = this.#identity?.baseFiles;
-    await writeModel(outputPath, { ...model, baseFiles }, [...defaultFormats(model), 'page'], storage, options);
+    const options = { removesOtherFormats: true, onProgress: reporting(0) };
+    await writeModel(outputPath, model, [...defaultFormats(model), 'page'], storage, options);
     if (best !== undefined) {
       const { model: kept } = await readModel(best, storage, openBase);
       await writeModel(bestPath, kept, defaultFormats(kept), storage, { onProgress: reporting(1) });

@@ -29,6 +29,11 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
    * export copies them from the base model. Default: none.
    */
   unusedModules?(config: z.output<Schema>): string[];
+  /**
+   * The keys of the heads for other tasks, which the files may have and this model replaces by its own head. Any other
+   * key that the model lacks is refused. Default: none.
+   */
+  otherHeads?: RegExp;
   /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
@@ -51,6 +56,7 @@ const architectureSchema = options({
   config: matching((value) => isObject(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),
   unusedModules: callable('must be a function').optional(),
+  otherHeads: z.instanceof(RegExp).optional(),
   loraTargets: z.array(z.string()).optional(),
   savedKey: callable('must be a function').optional(),
   build: callable('must be a function: (nn, config, task) => decoder(nn, config, task)'),

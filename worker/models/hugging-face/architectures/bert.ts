@@ -34,6 +34,7 @@ defineArchitecture({
   classes: { languageModel: 'BertForMaskedLM', classifier: 'BertForSequenceClassification' },
   config: schema,
   unusedSettings: /^(directionality|output_past|pooler_\w+)$/,
+  otherHeads: /^(cls|classifier|qa_outputs|(bert\.)?pooler)\./,
   loraTargets: ['query', 'value'],
 
   build(nn, config, { sequenceLength, numLabels }) {
@@ -89,7 +90,7 @@ function maskedLmHead(nn: Modules, config: Config, words: Layer): Layer[] {
     nn.linear('cls.predictions.transform.dense', config.hidden_size),
     nn.activation(config.hidden_act),
     nn.layerNorm('cls.predictions.transform.LayerNorm', config.layer_norm_eps),
-    nn.tiedHead('cls.predictions', words, { useBias: true }),
+    nn.tiedHead('cls.predictions', words, { useBias: true, linear: 'cls.predictions.decoder' }),
   ];
 }
 

@@ -19,7 +19,7 @@ defineArchitecture({
     embd_pdrop: probability.default(0.1),
     attn_pdrop: probability.default(0.1),
     resid_pdrop: probability.default(0.1),
-    tie_word_embeddings: only(true),
+    tie_word_embeddings: z.boolean().default(true),
     scale_attn_weights: only(true),
     scale_attn_by_inverse_layer_idx: only(false),
     reorder_and_upcast_attn: only(false),
@@ -55,7 +55,10 @@ defineArchitecture({
         nn.dropout(config.resid_pdrop),
       );
     }
-    const outputs = applyLayers(x, nn.layerNorm('transformer.ln_f', epsilon), nn.tiedHead('lm_head', embedding));
-    return { inputs, outputs };
+    const norm = nn.layerNorm('transformer.ln_f', epsilon);
+    const head = config.tie_word_embeddings
+      ? nn.tiedHead('lm_head', embedding)
+      : nn.linear('lm_head', config.vocab_size, { useBias: false });
+    return { inputs, outputs: applyLayers(x, norm, head) };
   },
 });

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { createContext, runInContext } from 'node:vm';
 import { z } from 'zod';
 import type { InitialAdapter } from '../../../program/pretrained.ts';
@@ -44,6 +45,9 @@ function isTarget(module: string, kind: ModuleKind, target: string): boolean {
   return target === 'all-linear' ? kind !== 'embedding' && module !== 'lm_head' : endsWith(module, target);
 }
 
+const isSameSet = (a: readonly string[], b: string | readonly string[] | undefined) =>
+  Array.isArray(b) && new Set(a).symmetricDifference(new Set(b)).size === 0;
+
 let sandbox: object | undefined;
 
 /**
@@ -73,22 +77,28 @@ export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter
   targetParameters.some((target) => endsWith(parameter, target));
 
 /**
- * Applies `rank_pattern`, `alpha_pattern` and `use_rslora`.
+ * The `r` and `lora_alpha` that `rank_pattern` and `alpha_pattern` select.
  * @param name a module, or a parameter of `target_parameters`. Default: one that no pattern matches
  */
-export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
+export function settingsIn(adapter: InitialAdapter, name?: string): LoraSize {
   const valueIn = (values: Readonly<Record<string, number>>) => {
     const patterns = Object.keys(values).map((pattern) => `(.*\\.)?(${pattern})`);
     return name === undefined ? undefined : Object.values(values)[firstMatch(patterns, name)];
   };
-  const rank = valueIn(adapter.rankPattern) ?? adapter.rank;
-  const alpha = valueIn(adapter.alphaPattern) ?? adapter.alpha;
+  return { rank: valueIn(adapter.rankPattern) ?? adapter.rank, alpha: valueIn(adapter.alphaPattern) ?? adapter.alpha };
+}
+
+/** Like {@link settingsIn}, but `alpha` includes the factor of `use_rslora`. */
+export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
+  const { rank, alpha } = settingsIn(adapter, name);
   return { rank, alpha: adapter.isRankStabilized ? alpha * Math.sqrt(rank) : alpha };
 }
 
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
   readonly options: LoraSize & { dropout: number };
+  /** Whether the output head stays tied to an embedding that the adapter trains, as with `ensure_weight_tying`. */
+  tiesHead = false;
   readonly #adapter: InitialAdapter | undefined;
   readonly #targets: readonly string[];
   readonly #stacks = new Map<string, boolean>();
@@ -120,6 +130,27 @@ export class LoraTargets {
     const treatment = isSaved ? 'saved' : unsaved;
     this.#modules.set(module, { kind, treatment });
     return treatment;
+  }
+
+  /**
+   * Whether an output head that the model ties to its embedding needs a weight of its own.
+   * @param head undefined if LoRA cannot train the head
+   * @param trainsTokens whether single rows of the embedding are trained
+   */
+  separates(embedding: string, head: string | undefined, trainsTokens: boolean): boolean {
+    const ofEmbedding = this.select(embedding, 'embedding');
+    if (head === undefined) return ofEmbedding !== 'frozen';
+    this.tiesHead = this.#adapter?.ensuresWeightTying === true && ofEmbedding !== 'frozen';
+    if (this.tiesHead) {
+      this.#modules.set(head, { kind: 'linear', treatment: ofEmbedding });
+      return false;
+    }
+    const ofHead = this.select(head, 'linear');
+    if (trainsTokens && ofEmbedding === 'frozen' && ofHead === 'saved') {
+      const problem = `PEFT cannot train single rows of a tied embedding together with all of ${head}`;
+      this.refuse(`${problem}; in modulesToSave, name both ${embedding} and ${head}, or neither`);
+    }
+    return ofEmbedding !== 'frozen' || ofHead !== 'frozen';
   }
 
   /** The rank and the alpha of an adapted module or parameter. */
@@ -184,35 +215,59 @@ export class LoraTargets {
   }
 
   /** For the targets of an initial adapter, once the model is built: the settings of `given` that contradict them. */
-  contradictions(given: LoraConfig): string[] {
-    const selectedBy = (config: LoraConfig, treatment: Treatment) => {
-      const targets = new LoraTargets(config);
-      for (const [module, { kind }] of this.#modules) targets.select(module, kind);
-      for (const parameter of this.#stacks.keys()) targets.selectExperts(parameter);
-      return [...targets.modulesThatAre(treatment), ...(treatment === 'adapted' ? targets.#adaptedStacks : [])];
-    };
+  contradictions({ rank, alpha, targetModules, modulesToSave }: LoraConfig): string[] {
+    const own = this.#adapter!;
     const shortNames = (modules: string[]) =>
       [...new Set(modules.map((module) => module.replace(/^.*\./, '')))].join(', ');
-    const { rank, alpha, targetModules, modulesToSave } = given;
-    const saved = this.modulesThatAre('saved');
     const adapted = [...this.modulesThatAre('adapted'), ...this.#adaptedStacks];
     const differences = {
-      rank: rank !== undefined && rank !== this.options.rank && this.options.rank,
-      alpha: alpha !== undefined && alpha !== this.options.alpha && this.options.alpha,
-      targetModules:
-        targetModules !== undefined &&
-        selectedBy({ targetModules, modulesToSave: saved }, 'adapted').join() !== adapted.join() &&
-        `[${shortNames(adapted)}]`,
+      rank: rank !== undefined && rank !== own.rank && own.rank,
+      alpha: alpha !== undefined && alpha !== own.alpha && own.alpha,
+      targetModules: targetModules !== undefined && !this.#isTargetedBy(targetModules) && `[${shortNames(adapted)}]`,
       modulesToSave:
         modulesToSave !== undefined &&
-        selectedBy({ modulesToSave }, 'saved').join() !== saved.join() &&
-        `[${shortNames(saved)}]`,
+        !this.#isSavedBy(modulesToSave) &&
+        `[${shortNames(this.modulesThatAre('saved'))}]`,
     };
     const advice = 'omit it to continue the adapter, or remove lora to merge it and train all weights';
     const problems = Object.entries(differences)
-      .filter(([, own]) => own !== false)
-      .map(([setting, own]) => `lora.${setting} contradicts the adapter, which has ${own}; ${advice}`);
+      .filter(([, value]) => value !== false)
+      .map(([setting, value]) => `lora.${setting} contradicts the adapter, which has ${value}; ${advice}`);
     return [...problems, ...this.#refusals];
+  }
+
+  /** The adapter's other settings, such as `layers_to_transform`, also limit the modules that are given. */
+  #isTargetedBy(targetModules: NonNullable<LoraConfig['targetModules']>): boolean {
+    const own = this.#adapter!;
+    // PEFT expands all-linear to a list, which layers_to_transform then limits.
+    const asList = targetModules === 'all-linear' ? this.#selectedBy({ targetModules }, 'adapted') : undefined;
+    const names = asList?.map((module) => module.replace(/^.*\./, '')) ?? (targetModules as string[]);
+    const adapted = this.modulesThatAre('adapted');
+    const selected = this.#selectedBy({ ...own, targetModules: names }, 'adapted');
+    const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
+    // Whether PEFT's all-linear includes the experts depends on the model, so it agrees with either.
+    if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
+    const given = this.#replayed({ targetModules });
+    return isSameSelection && given.#adaptedStacks.every((stack) => this.#stacks.get(stack));
+  }
+
+  #isSavedBy(modulesToSave: string[]): boolean {
+    const selected = this.#selectedBy({ modulesToSave }, 'saved');
+    const listed = this.#selectedBy({ modulesToSave: this.#adapter!.modulesToSave }, 'saved');
+    // With a tied head, the adapter saves one module more than it lists.
+    return [listed, this.modulesThatAre('saved')].some((modules) => isDeepStrictEqual(modules, selected));
+  }
+
+  #selectedBy(config: LoraConfig | InitialAdapter, treatment: Treatment): string[] {
+    return this.#replayed(config).modulesThatAre(treatment);
+  }
+
+  /** What other settings would select among the modules of this model. */
+  #replayed(config: LoraConfig | InitialAdapter): LoraTargets {
+    const targets = new LoraTargets({ modulesToSave: this.modulesThatAre('saved'), ...config });
+    for (const [module, { kind }] of this.#modules) targets.select(module, kind);
+    for (const parameter of this.#stacks.keys()) targets.selectExperts(parameter);
+    return targets;
   }
 
   /** Unlike PEFT, reports a name without a match even if others have one. */

@@ -25,7 +25,7 @@ import {
   trainableTokensEmbedding,
   trainableTokensHead,
 } from '../../../program/layers.ts';
-import type { WeightMapping } from '../../../program/pretrained.ts';
+import type { TrainableTokens, WeightMapping } from '../../../program/pretrained.ts';
 import type { LoraSize, LoraTargets, ModuleKind } from './lora-targets.ts';
 
 const activations = {
@@ -79,7 +79,7 @@ interface ModuleOptions {
   /** The targets of an adapter that is merged into the weights. */
   mergedLora?: LoraTargets | undefined;
   /** With LoRA, the tokens whose rows of the embedding and the output head are trained. */
-  trainableTokens?: readonly number[];
+  trainableTokens: TrainableTokens;
   /** Overrides config.json. */
   attentionDropout: number | undefined;
   /** Overrides config.json. */
@@ -117,8 +117,8 @@ export class Modules {
     this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
     if (useBias) this.#map(name, { bias: 'bias' }, 'same', role);
     const dense = { name, units, useBias, kernelInitializer: this.#initializer };
-    if (name === 'lm_head' && this.#trainsTokenRows(name, treatment))
-      return trainableTokensHead({ ...this.#tokenRows(name), vocabSize: units });
+    if (name === 'lm_head' && this.#trainsTokenRows('head', treatment))
+      return trainableTokensHead({ ...this.#tokenRows(name, 'head'), vocabSize: units });
     if (treatment !== 'adapted') return this.tf.layers.dense({ ...dense, trainable });
     return loraDense({ ...dense, ...this.#options.lora!.options, ...this.#mapAdapter(`${name}/`, name) });
   }
@@ -131,24 +131,26 @@ export class Modules {
   }
 
   /**
-   * If LoRA trains the head or the embedding, PEFT changes one without the other. The head is then a linear layer that
-   * starts as a copy of the embedding.
+   * An output head that shares the weight of `embedding`. If LoRA trains one of the two, PEFT does not change the other.
+   * The head is then a linear layer that starts as a copy of the embedding.
+   * @param options `linear` names the `nn.Linear` with that weight, if it is a submodule of `name`
    */
-  tiedHead(name: string, embedding: Layer, { useBias = false } = {}): Layer {
-    const { lora } = this.#options;
-    const targets = lora ?? this.#options.mergedLora;
-    const treatments = [
-      targets?.select(embedding.name, 'embedding'),
-      useBias ? undefined : targets?.select(name, 'linear'),
-    ];
-    if (treatments.some((treatment) => treatment === 'adapted' || treatment === 'saved')) {
+  tiedHead(name: string, embedding: Layer, { useBias = false, linear = name } = {}): Layer {
+    const { lora, mergedLora, trainableTokens } = this.#options;
+    const targets = lora ?? mergedLora;
+    const mappingOf = (weight: string) => this.weights.find((each) => each.name === weight)!;
+    mappingOf(`${embedding.name}/embeddings`).tiedKey = `${linear}.weight`;
+    const hasOwnTokens = !isDeepStrictEqual(trainableTokens.embedding, trainableTokens.head);
+    const trainsTokens = trainableTokens.embedding.length > 0;
+    if (targets?.separates(embedding.name, useBias ? undefined : name, trainsTokens) || hasOwnTokens) {
       if (useBias)
         targets!.refuse(`LoRA cannot train ${embedding.name}, which is tied to ${name}; remove it from lora`);
       const head = this.linear(name, Number(embedding.getConfig()['inputDim']), { useBias: false });
-      this.weights.find((each) => each.name === `${name}/kernel`)!.tiedTo = `${embedding.name}.weight`;
+      mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
     if (useBias) this.#map(name, { bias: 'bias' });
+    if (useBias && linear !== name) mappingOf(`${name}/bias`).tiedKey = `${linear}.bias`;
     return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
   }
 
@@ -239,11 +241,11 @@ export class Modules {
     for (const projection of projections) {
       // PEFT wraps the module once for each parameter, so the first adapter ends up within the second.
       const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
-      const adapterKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
+      const updateKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
       const isAdapted = targets.includes(projection);
       map(`${projection}_kernel`, `${name}.${projection}_proj`, {
         otherKeys: [projection.split('_').map((part) => `${name}.*.${part}_proj.weight`)],
-        ...(isAdapted && mergedLora && { adapterKeys }),
+        ...(isAdapted && mergedLora && { updateKeys }),
       });
       if (isAdapted && lora) mapAdapter(projection, `${name}.${projection}_proj`, wrapper);
     }
@@ -266,8 +268,8 @@ export class Modules {
     // Every model creates the embedding of its tokens first.
     const isOfTokens = this.weights.length === 0;
     this.#map(name, { embeddings: 'weight' }, 'same', role);
-    if (isOfTokens && this.#trainsTokenRows(name, treatment))
-      return trainableTokensEmbedding({ ...this.#tokenRows(name), inputDim, outputDim });
+    if (isOfTokens && this.#trainsTokenRows('embedding', treatment))
+      return trainableTokensEmbedding({ ...this.#tokenRows(name, 'embedding'), inputDim, outputDim });
     const options = { name, inputDim, outputDim, embeddingsInitializer: this.#initializer };
     if (treatment !== 'adapted') return this.tf.layers.embedding({ ...options, trainable });
     const size = this.#mapAdapter(`${name}/`, name, ['lora_embedding_A', 'lora_embedding_B']);
@@ -379,17 +381,12 @@ export class Modules {
   }
 
   /** LoRA already trains all rows of a module that it adapts or saves. PEFT cannot combine the two ways. */
-  #trainsTokenRows(module: string, treatment: string | undefined): boolean {
-    const { lora, trainableTokens = [] } = this.#options;
-    if (lora === undefined || trainableTokens.length === 0) return false;
-    const isFrozen = treatment === 'frozen';
-    if (module === 'lm_head' && isFrozen !== this.weights.some(({ tokenIds }) => tokenIds !== undefined))
-      lora.refuse('with addedTokens, lora must name both the embedding and lm_head, or neither');
-    return isFrozen;
+  #trainsTokenRows(table: keyof TrainableTokens, treatment: string | undefined): boolean {
+    return treatment === 'frozen' && this.#options.trainableTokens[table].length > 0;
   }
 
-  #tokenRows(module: string) {
-    const tokenIds = [...this.#options.trainableTokens!];
+  #tokenRows(module: string, table: keyof TrainableTokens) {
+    const tokenIds = [...this.#options.trainableTokens[table]];
     const keys = [`${module}.token_adapter.trainable_tokens_delta`];
     const mapping = { keys, layout: 'same', role: 'adapter', adapts: `${module}.weight`, tokenIds } as const;
     this.weights.push({ name: `${module}/token_rows`, ...mapping });

@@ -27,6 +27,7 @@ defineArchitecture({
     qkv_bias: only(true),
   }),
   unusedSettings: /^(encoder_stride|pooler_\w+)$/,
+  otherHeads: /^(vit\.)?(decoder\.|pooler\.|embeddings\.mask_token$)/,
   // transformers 5 renamed the modules, but still reads and writes the old keys.
   savedKey: (name) => Object.entries(savedNames).reduce((key, [module, saved]) => key.replace(module, saved), name),
 

@@ -9,8 +9,12 @@ export const commit = 'c0'.repeat(20);
 
 /** Serves a folder as the revisions `main` and `refs/pr/1` of every model of one owner. */
 export class HubServer {
-  /** Names of the requested files. */
+  /** Names of the files that were requested to their end. */
   readonly downloads: string[] = [];
+  /** The requests for a range of a file, such as its header. */
+  readonly ranges: { name: string; bytes: number }[] = [];
+  /** Makes every request fail with this status, as for a repository that has turned private. */
+  status: number | undefined;
   /** Commits that are still served, with the same files, but that no branch points to. */
   readonly formerCommits: string[] = [];
   /** Makes the models gated. */
@@ -47,6 +51,7 @@ export class HubServer {
     const [, route, name = ''] = new RegExp(pattern).exec(url) ?? [];
     const seconds = this.limits.shift();
     if (seconds !== undefined) response.writeHead(429, { ratelimit: `"api";r=0;t=${seconds}` }).end();
+    else if (this.status !== undefined) response.writeHead(this.status).end();
     else if (this.failures-- > 0) response.writeHead(503).end();
     else if (route === undefined) response.writeHead(404).end();
     else if (route === 'revision') response.end(JSON.stringify({ sha }));
@@ -59,10 +64,11 @@ export class HubServer {
   #download(name: string, range = '', response: ServerResponse): void {
     const [content, fault] = [readFileSync(join(this.#folder, name)), this.fault];
     this.fault = undefined;
-    this.downloads.push(name);
     // A request for the rest of a file gets all of it, as from a mirror that ignores ranges.
     const [isPart, first = 0, last = content.length - 1] = /^bytes=(\d+)-(\d+)$/.exec(range) ?? [];
     const part = content.subarray(Number(first), Number(last) + 1);
+    if (isPart) this.ranges.push({ name, bytes: part.length });
+    else this.downloads.push(name);
     if (isPart) response.setHeader('content-range', `bytes ${first}-${last}/${content.length}`);
     response.writeHead(isPart ? 206 : 200, { 'content-length': part.length });
     if (fault === undefined) response.end(part);

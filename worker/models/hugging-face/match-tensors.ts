@@ -1,0 +1,278 @@
+import { elementsOf } from '../../engine/tensor.ts';
+import {
+  type Dtype,
+  lineageOf,
+  type Origin,
+  type PretrainedInfo,
+  type StoredDtypes,
+  type WeightMapping,
+} from '../../program/pretrained.ts';
+import { listNames } from '../files/initial-weights.ts';
+import { isFloatType } from '../files/read-weights.ts';
+import type { FileTensor, SourceTensor, StreamedTensor } from '../files/source-tensor.ts';
+import { concatenated, partOf, roundedToNf4, selectRows, transposed, withMeanRows } from '../files/weight-edits.ts';
+import { AdapterWeights } from './adapter-weights.ts';
+import { architectures } from './architectures/architecture.ts';
+import { textConfig } from './multimodal.ts';
+import { inLayoutOf, isOfExperts, StateDict, stateDictEntries } from './state-dict.ts';
+import { TensorTable } from './tensor-table.ts';
+
+/*
+ * Gives each tensor of the files its fate, and each weight of the model its origin. It reads only names, shapes and
+ * dtypes. Building, loading and exporting a model all use this one match, so they cannot disagree about a tensor.
+ */
+
+/** The tensors in the files of a model, and in those of its adapter. */
+export interface ModelTensors {
+  base: readonly FileTensor[];
+  adapter?: readonly FileTensor[] | undefined;
+}
+
+/** How a weight of the model starts. */
+interface MatchedWeight {
+  /** With the keys that the files use. */
+  mapping: WeightMapping;
+  origin: Origin;
+  /** Undefined if the weight is initialized randomly. */
+  source: SourceTensor | undefined;
+  /** The first tensor that the base model has for the weight, even if the adapter replaces it. */
+  stored: FileTensor | undefined;
+}
+
+export interface TensorMatch {
+  table: TensorTable;
+  /** By name, for the weights that have a shape. */
+  weights: ReadonlyMap<string, MatchedWeight>;
+  /** What an export copies. `values` is `stored` unless the adapter changes the tensor. */
+  copies: readonly { stored: FileTensor; values: StreamedTensor }[];
+  /** The entries of a head that the files do not provide. For a shape mismatch, both shapes follow the key. */
+  missing: readonly string[];
+  /** The tensors that belong to the head of another task, or to layers that the program has removed. */
+  unusedModules: readonly string[];
+  /** Why the model cannot start from the base model's files, and why it cannot start from the adapter's file. */
+  problems: { base: readonly string[]; adapter: readonly string[] };
+}
+
+export type MatchedInfo = Pick<PretrainedInfo, 'weights' | 'config'> &
+  Partial<Pick<PretrainedInfo, 'source' | 'growsEmbeddings' | 'unusedModules' | 'adapterModules'>>;
+
+/** The initial values of an entry of the state dict. */
+interface Entry {
+  values: StreamedTensor | undefined;
+  stored?: FileTensor | undefined;
+  isChanged: boolean;
+}
+
+/**
+ * Matches the tensors of the files with the weights of a model.
+ * @param shapes by name. A weight without a shape is not matched.
+ */
+export function matchTensors(
+  info: MatchedInfo,
+  shapes: ReadonlyMap<string, readonly number[]>,
+  tensors: ModelTensors,
+): TensorMatch {
+  const matcher = new Matcher(info, tensors);
+  const { table, stateDict, adapter, mappings } = matcher;
+  const weights = new Map<string, MatchedWeight>();
+  for (const mapping of mappings) {
+    const shape = shapes.get(mapping.name);
+    if (shape !== undefined) weights.set(mapping.name, matcher.match(mapping, shape));
+  }
+  for (const { keys, tiedKey } of mappings) if (tiedKey !== undefined) adapter?.tieHead(keys[0]!, tiedKey);
+  const copies = stateDict.copied.map((stored) => ({ stored, values: adapter?.mergedCopy(stored) ?? stored }));
+
+  const otherHeads = architectures.get(textConfig(info.config)['model_type'])?.otherHeads;
+  const removed = mappings.filter(({ name, role }) => !shapes.has(name) && role !== 'adapter');
+  const ofRemovedLayers = new Set(removed.flatMap(({ keys }) => keys.map((key) => stateDict.find(key))));
+  const withoutFate = () => tensors.base.filter((tensor) => table.fateOf(tensor) === undefined);
+  const unusedModules = withoutFate().filter((tensor) => ofRemovedLayers.has(tensor) || otherHeads?.test(tensor.name));
+  for (const tensor of unusedModules) table.assign(tensor, 'replaced');
+  return {
+    table,
+    weights,
+    copies,
+    missing: matcher.missing,
+    unusedModules: unusedModules.map(({ name }) => name),
+    problems: { base: baseProblems(matcher.lacking, withoutFate()), adapter: adapter?.problems() ?? [] },
+  };
+}
+
+function baseProblems(lacking: readonly string[], unknown: readonly FileTensor[]): string[] {
+  if (lacking.length > 0) return [`config.json does not match the weights, which lack ${listNames(lacking)}`];
+  if (unknown.length === 0) return [];
+  const problem = `config.json does not match the weights, which also have ${listNames(unknown.map(({ name }) => name))}`;
+  const advice = 'if they have no effect, load the model with transformers and save it again, which drops them';
+  return [`${problem}; check model_type and the overrides in config; ${advice}`];
+}
+
+class Matcher {
+  readonly table: TensorTable;
+  readonly stateDict: StateDict;
+  readonly adapter: AdapterWeights | undefined;
+  readonly mappings: readonly WeightMapping[];
+  /** The entries that the files lack or have in another shape: of a head, and of any other weight. */
+  readonly missing: string[] = [];
+  readonly lacking: string[] = [];
+  readonly #info: MatchedInfo;
+  /** The keys of the tables whose trained rows are weights of their own. */
+  readonly #tablesWithTokenRows: ReadonlySet<string | undefined>;
+
+  constructor(info: MatchedInfo, { base, adapter }: ModelTensors) {
+    this.#info = info;
+    this.table = new TensorTable([...base, ...(adapter ?? [])]);
+    this.stateDict = new StateDict(info, base, this.table);
+    this.adapter = adapter && new AdapterWeights(info.source!.adapter!, info, adapter, this.table);
+    this.mappings = info.weights.map((mapping) => inLayoutOf(mapping, (key) => this.stateDict.find(key) !== undefined));
+    this.#tablesWithTokenRows = new Set(info.weights.filter(({ tokenIds }) => tokenIds).map(({ adapts }) => adapts));
+  }
+
+  match(mapping: WeightMapping, shape: readonly number[]): MatchedWeight {
+    const random = { mapping, origin: 'new', source: undefined, stored: undefined } as const;
+    const isLowRank = mapping.role === 'adapter' && mapping.tokenIds === undefined;
+    if (isLowRank && this.adapter === undefined) return random;
+    const expected = stateDictEntries(mapping, shape);
+    const entries = expected.map(({ name, shape: [rows] }): Entry => {
+      if (isLowRank) return { values: this.adapter!.matrix(mapping), isChanged: true };
+      return mapping.tokenIds === undefined ? this.#entry(mapping, name, rows) : this.#tokenRows(mapping);
+    });
+    const mismatches = expected.flatMap((entry, at) =>
+      mismatchOf(mapping.tiedTo ?? entry.name, entry.shape, entries[at]!),
+    );
+    if (mapping.role === 'newHead' && mismatches.length === 0)
+      mismatches.push(...mapping.keys.map((key) => `${key} (the file's is for other labels)`));
+    if (mismatches.length > 0) {
+      const isHead = mapping.role === 'head' || mapping.role === 'newHead';
+      (isHead ? this.missing : this.lacking).push(...mismatches);
+      return random;
+    }
+
+    const parts = entries.map(({ values }) => values!);
+    const whole = concatenated(mapping.name, shape, parts);
+    const mergesExperts = mapping.isMerged && isOfExperts(mapping);
+    const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
+    const isChanged = values !== whole || entries.some((entry) => entry.isChanged);
+    // A head that starts from a tied embedding shares its reads, unless the adapter changes either of them.
+    const storedAs = JSON.stringify([parts.map(({ name }) => name), isChanged && [mapping.keys, mapping.isMerged]]);
+    const unchangedOrigin = mapping.role === 'adapter' ? 'new' : 'base';
+    return {
+      mapping,
+      origin: isChanged ? 'adapter' : unchangedOrigin,
+      source: { ...values, storedAs, ...transpositionOf(mapping, shape) },
+      stored: entries[0]!.stored,
+    };
+  }
+
+  /** Follows the order of transformers and PEFT: load the base model, resize it, and then apply the adapter. */
+  #entry(mapping: WeightMapping, key: string, rows: number | undefined): Entry {
+    const { stateDict, table } = this;
+    // The entries of experts do not match the adapter's stacks, which are merged as a whole.
+    const adapter = isOfExperts(mapping) ? undefined : this.adapter;
+    const tiedKeys = [mapping.tiedTo, key, mapping.tiedKey].filter((each) => each !== undefined);
+    const stored = table.tie(tiedKeys.map((each) => stateDict.find(each)));
+    const replacement = adapter?.replacement(key, tiedKeys);
+    table.assign(stored, replacement === undefined && mapping.role !== 'newHead' ? 'loaded' : 'replaced');
+    const provider = replacement ?? stored;
+    if (provider === undefined || !isFloatType(provider.dtype)) return { values: undefined, stored, isChanged: false };
+
+    const resized = this.#resized(provider, rows, provider === stored);
+    if (adapter === undefined) return { values: resized, stored, isChanged: false };
+    let values = mapping.wasQuantized && provider === stored ? this.#roundedToNf4(mapping, stored) : resized;
+    if (mapping.isMerged || !this.#tablesWithTokenRows.has(key)) values = adapter.withTokenRows(key, values);
+    if (mapping.isMerged) values = adapter.merged(mapping, key, values);
+    return { values, stored, isChanged: provider !== stored || values !== resized };
+  }
+
+  /** Trainable tokens start from their rows in the table, or from the rows that the adapter has trained. */
+  #tokenRows({ adapts, tokenIds }: WeightMapping): Entry {
+    const ofTable = this.mappings.find(({ keys }) => keys[0] === adapts)!;
+    const { values: table, isChanged } = this.#entry(ofTable, adapts!, this.#vocabSize);
+    const trained = table && (this.adapter?.withTokenRows(adapts!, table) ?? table);
+    return { values: trained && selectRows(trained, tokenIds!), isChanged: isChanged || trained !== table };
+  }
+
+  /** Like `resize_token_embeddings`. A table shrinks only to the size that an adapter was trained with. */
+  #resized(tensor: FileTensor, rows: number | undefined, isOfBase: boolean): StreamedTensor {
+    const [storedRows = 0] = tensor.shape;
+    if (!this.#info.growsEmbeddings || rows !== this.#vocabSize) return tensor;
+    if (storedRows < rows) return withMeanRows(tensor, rows);
+    const shrinks = storedRows > rows && isOfBase && this.#info.source?.adapter !== undefined;
+    return shrinks ? partOf(tensor, 0, tensor.shape.with(0, rows)) : tensor;
+  }
+
+  get #vocabSize(): number {
+    return Number(textConfig(this.#info.config)['vocab_size']);
+  }
+
+  /** The values that QLoRA computed with. Fused projections are quantized as one matrix, so a block may span two. */
+  #roundedToNf4({ layout, keys }: WeightMapping, entry: StreamedTensor): StreamedTensor {
+    // GPT-2's Conv1D is stored as [inputs, outputs], in a single entry.
+    if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
+    const fused: StreamedTensor[] = keys.flatMap((key) => this.stateDict.find(key) ?? []);
+    const sizeOf = (entries: StreamedTensor[]) => entries.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
+    const matrix = roundedToNf4(concatenated(entry.name, [sizeOf(fused)], fused));
+    return partOf(matrix, sizeOf(fused.slice(0, fused.indexOf(entry))), entry.shape);
+  }
+}
+
+/** Describes the entry `key` unless it has the shape. */
+function mismatchOf(key: string, shape: readonly number[], { values, stored }: Entry): string[] {
+  if (values === undefined) return [stored === undefined ? key : `${key} (${stored.dtype} in the file, and no float)`];
+  if (values.shape.join() === shape.join()) return [];
+  return [`${key} ([${shape.join(', ')}] here, [${values.shape.join(', ')}] in the file)`];
+}
+
+/** PyTorch's output axis is the first, as is that of the experts, so the entries of a weight are read in sequence. */
+function transpositionOf({ layout }: WeightMapping, shape: readonly number[]): Pick<SourceTensor, 'transposed'> {
+  if (layout === 'interleaved') return { transposed: { inputs: shape[0]!, outputs: elementsOf(shape.slice(1)) } };
+  const [inputs = 1, outputs = 1] = shape.slice(-2);
+  return layout === 'transposed' ? { transposed: { inputs, outputs } } : {};
+}
+
+/**
+ * Adds what the files say to the description of a model: the origin and the dtype of each weight, and what an export
+ * copies. Problems are left to loading, because a program's `initialWeights` may take the place of these files.
+ */
+export function withOrigins(
+  info: PretrainedInfo,
+  shapes: ReadonlyMap<string, readonly number[]>,
+  tensors: ModelTensors,
+): PretrainedInfo {
+  const { table, weights, copies } = matchTensors(info, shapes, tensors);
+  const carried = tensors.adapter?.filter((tensor) => table.fateOf(tensor) === 'copied') ?? [];
+  return {
+    ...info,
+    weights: info.weights.map((each) => {
+      const { mapping = each, origin = 'new' } = weights.get(each.name) ?? {};
+      return { ...mapping, origin };
+    }),
+    dtypes: dtypesOf(info, [...weights.values()], shapes),
+    copiedFrom: [...new Set(copies.map(({ stored }) => stored.file))],
+    ...(carried.length > 0 && { carried: carried.map(({ name, shape }) => ({ name, shape })) }),
+  };
+}
+
+const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'float16' };
+
+/** The dtype in which an export stores the values of a float tensor. */
+export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
+
+/** The export of a job is in float32, so that the next stage starts exactly. Its lineage has the original dtypes. */
+function dtypesOf(
+  { config }: PretrainedInfo,
+  weights: readonly MatchedWeight[],
+  shapes: ReadonlyMap<string, readonly number[]>,
+): StoredDtypes {
+  const byName = new Map<string, Dtype>();
+  const elements = new Map<Dtype, number>();
+  for (const { mapping, stored } of weights) {
+    if (stored === undefined) continue;
+    const dtype = dtypeOf(stored);
+    byName.set(mapping.name, dtype);
+    elements.set(dtype, (elements.get(dtype) ?? 0) + elementsOf(shapes.get(mapping.name)!));
+  }
+  const [usual = 'float32'] = [...elements].sort(([, a], [, b]) => b - a)[0] ?? [];
+  const { dtype: original, otherDtypes = {} } = lineageOf(config);
+  if (usual === 'float32' && original !== undefined) return { usual: original, others: otherDtypes };
+  return { usual, others: Object.fromEntries([...byName].filter(([, dtype]) => dtype !== usual)) };
+}

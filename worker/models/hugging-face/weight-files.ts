@@ -1,0 +1,213 @@
+import { basename } from 'node:path';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { z } from 'zod';
+import { elementsOf } from '../../engine/tensor.ts';
+import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { HubCache } from '../../io/hub/cache.ts';
+import { askRank0 } from '../../io/hub/rank0.ts';
+import { readConfined } from '../../io/local-files.ts';
+import { StorageError } from '../../io/storage/storage-error.ts';
+import type { ModelLocation } from '../../program/pretrained.ts';
+import {
+  isFloatType,
+  parseSafetensors,
+  readShards,
+  shardNamesOf,
+  unreadableChunks,
+  withoutFile,
+} from '../files/read-weights.ts';
+import { type FileTensor, readTensor } from '../files/source-tensor.ts';
+import { ModelFiles } from '../files/weights-file.ts';
+import { modelError, parseJson } from './config.ts';
+import { openModelFiles } from './model-source.ts';
+import { type DownloadProgress, maxBytesOf, type Repository } from './repository.ts';
+
+/*
+ * The safetensors files of a model or an adapter. Their headers are listed before the model is built, because they
+ * decide parts of it, such as the rows of the embedding. The values are read later, by the ranks that load them.
+ */
+
+/** In the order in which transformers looks for them. */
+export const weightsFiles = {
+  model: ['model.safetensors', 'model.safetensors.index.json'],
+  adapter: ['adapter_model.safetensors'],
+};
+export type WeightsKind = keyof typeof weightsFiles;
+
+export const hasWeights = ({ names }: Repository, kind: WeightsKind) =>
+  weightsFiles[kind].some((name) => names.includes(name));
+
+/** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
+function weightsFileOf({ source, names, unavailable }: Repository, kind: WeightsKind): string {
+  const found = weightsFiles[kind].find((name) => names.includes(name));
+  if (found !== undefined) return found;
+  const pickle = names.find((name) => /\.(bin|pt|pth|ckpt)$/.test(name));
+  const problem =
+    pickle === undefined
+      ? `it has no ${weightsFiles[kind][0]}`
+      : `its weights are only in a pickle file (${pickle}), which can run arbitrary code when loaded`;
+  throw unavailable ?? modelError(source.name, `${problem}; convert the model with save_pretrained of transformers`);
+}
+
+async function shardsOf(repository: Repository, kind: WeightsKind): Promise<string[]> {
+  const { name } = repository.source;
+  const file = weightsFileOf(repository, kind);
+  if (!file.endsWith('.json')) return [file];
+  const [path] = (await repository.fetch([file])) as [string];
+  const shards = shardNamesOf(parseJson(name, file, readConfined(path, maxBytesOf(file))));
+  if (shards?.every((shard) => /^[^/]+\.safetensors$/.test(shard))) return shards;
+  throw modelError(name, `${file} has no valid weight_map`);
+}
+
+/** Downloads the files of the weights unless they are cached, and returns their paths. */
+export async function fetchWeights(
+  { name, commit }: ModelLocation,
+  onProgress?: (progress: DownloadProgress) => void,
+  kind: WeightsKind = 'model',
+): Promise<string[]> {
+  const repository = await openModelFiles(name, commit);
+  return await repository.fetch(await shardsOf(repository, kind), onProgress);
+}
+
+/** Like {@link fetchWeights}, for some of the files. */
+export async function fetchFiles(
+  { name, commit }: ModelLocation,
+  files: readonly string[],
+  onProgress?: (progress: DownloadProgress) => void,
+): Promise<string[]> {
+  return await (await openModelFiles(name, commit)).fetch(files, onProgress);
+}
+
+/** Opens the tensors without reading values. Downloads their files unless they are cached. */
+export async function openStateDict(location: ModelLocation, kind: WeightsKind = 'model'): Promise<FileTensor[]> {
+  const paths = await fetchWeights(location, undefined, kind);
+  return await readShards(paths, (path) => openShard(location, basename(path), () => new ModelFiles(path).open()));
+}
+
+async function openShard(location: ModelLocation, name: string, open: ModelFiles['open']): Promise<FileTensor[]> {
+  try {
+    return (await parseSafetensors(await open(), name)).tensors;
+  } catch (cause) {
+    // These errors already say whether a restart may succeed.
+    if (cause instanceof ProgramError || isRetryableStorageError(cause)) throw cause;
+    const why = cause instanceof z.ZodError ? 'it is not a safetensors file' : (cause as Error).message;
+    throw new ProgramError('badWeights', `${location.name}: ${name} cannot be read: ${why}`, { cause });
+  }
+}
+
+const isRetryableStorageError = (error: unknown) => error instanceof StorageError && error.code !== 'unusable';
+
+const listingSchema = z.object({
+  /** Each has a file, a name, a dtype and a shape. */
+  tensors: z.array(z.tuple([z.string(), z.string(), z.string(), z.array(z.number())])),
+  hasOwnHead: z.boolean(),
+});
+type Listing = z.output<typeof listingSchema>;
+
+const answerSchema = z.union([listingSchema, z.object({ problem: z.string(), isRetryable: z.boolean() })]);
+
+/** What the files of a model or an adapter hold. */
+export interface ListedWeights {
+  /** Their values cannot be read. */
+  tensors: FileTensor[];
+  /** Whether the files have both an embedding and an output head, with different values. */
+  hasOwnHead: boolean;
+}
+
+/**
+ * Reads the headers of the weights, without downloading the files. In a job, rank 0 does so for all ranks.
+ * @returns undefined outside of a job, if the Hub is unavailable and the headers are not cached
+ * @throws ProgramError if the files are missing or malformed
+ */
+export async function listWeights(repository: Repository, kind: WeightsKind): Promise<ListedWeights | undefined> {
+  const { name, commit } = repository.source;
+  const text = await askRank0('listWeights', JSON.stringify({ name, commit, kind }));
+  if (text !== undefined) {
+    const answer = answerSchema.parse(JSON.parse(text));
+    if (!('problem' in answer)) return listedWeights(answer);
+    throw answer.isRetryable
+      ? new DataUnavailableError(answer.problem, {})
+      : new ProgramError('badWeights', answer.problem);
+  }
+  try {
+    return listedWeights(await readListing(repository.source, kind, async () => repository));
+  } catch (error) {
+    if (error === repository.unavailable) return undefined;
+    throw error;
+  }
+}
+
+/** Rank 0's part of {@link listWeights}. Returns problems instead of throwing, so that all ranks report the same. */
+export async function answerListWeights(request: string): Promise<string> {
+  try {
+    const { kind, ...location } = JSON.parse(request) as ModelLocation & { kind: WeightsKind };
+    return JSON.stringify(await readListing(location, kind, () => openModelFiles(location.name, location.commit)));
+  } catch (error) {
+    const isRetryable = error instanceof DataUnavailableError || isRetryableStorageError(error);
+    return JSON.stringify({ problem: (error as Error).message, isRetryable });
+  }
+}
+
+function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
+  const chunks = unreadableChunks('a listed tensor has no values');
+  return {
+    tensors: tensors.map(([file, name, dtype, shape]) => withoutFile({ name, shape, chunks }, file, dtype)),
+    hasOwnHead,
+  };
+}
+
+const maxListingBytes = 64 << 20;
+
+/** The listing of a commit on the Hub is cached, since a job that resumes in full needs none of the weights. */
+async function readListing(location: ModelLocation, kind: WeightsKind, open: () => Promise<Repository>) {
+  const cache = location.commit === undefined ? undefined : new HubCache(location.name, process.env);
+  const note = `${location.commit}.${kind}.json`;
+  const notePath = cache?.findNote(note);
+  const noteText = notePath === undefined ? '' : String(readConfined(notePath, maxListingBytes));
+  const cached = listingSchema.safeParse(parseOptional(noteText)).data;
+  if (cached !== undefined) return cached;
+
+  const repository = await open();
+  const openFile = async (name: string) =>
+    repository.openRemote?.(name) ?? (await new ModelFiles((await repository.fetch([name]))[0]!).open());
+  const shards = await shardsOf(repository, kind);
+  const tensors = await readShards(shards, (name) => openShard(location, name, () => openFile(name)));
+  const listing: Listing = {
+    tensors: tensors.map(({ file, name, dtype, shape }) => [file, name, dtype, [...shape]]),
+    hasOwnHead: kind === 'model' && (await hasOwnHead(tensors, cache === undefined ? Infinity : rowsComparedOnHub)),
+  };
+  await cache?.addNote(note, JSON.stringify(listing));
+  return listing;
+}
+
+/**
+ * Comparing two tables on the Hub in full would download them before the job is planned. A difference in their last
+ * rows, which include those of new tokens, already proves that they are not tied. Loading compares the rest.
+ */
+const rowsComparedOnHub = 512;
+
+async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Promise<boolean> {
+  const outsideLayers = tensors.filter(({ name, dtype }) => isFloatType(dtype) && !/\.\d+\./.test(name));
+  const head = outsideLayers.findLast(({ name }) => /(^|\.)lm_head\.weight$/.test(name));
+  const embedding = outsideLayers.findLast(({ name }) => /(^|\.)(embed_tokens|wte)\.weight$/.test(name));
+  return head !== undefined && embedding !== undefined && !(await haveEqualValues(head, embedding, lastRows));
+}
+
+const comparedElements = 2 ** 20;
+
+/** Compares all values of two tensors, or those of their `lastRows`, and stops at the first difference. */
+export async function haveEqualValues(a: FileTensor, b: FileTensor, lastRows = Infinity): Promise<boolean> {
+  if (a.shape.join() !== b.shape.join()) return false;
+  const end = elementsOf(a.shape);
+  const skippedRows = Math.max(0, (a.shape[0] ?? 1) - lastRows);
+  const buffers = [a, b].map(() => new Float32Array(Math.min(end, comparedElements)));
+  for (let first = skippedRows * elementsOf(a.shape.slice(1)); first < end; first += comparedElements) {
+    const [ofA, ofB] = buffers.map((buffer) => buffer.subarray(0, end - first)) as [Float32Array, Float32Array];
+    await Promise.all([readTensor(a, ofA, first), readTensor(b, ofB, first)]);
+    if (!bytesOf(ofA).equals(bytesOf(ofB))) return false;
+  }
+  return true;
+}
+
+const bytesOf = ({ buffer, byteLength }: Float32Array) => Buffer.from(buffer, 0, byteLength);
