@@ -6,7 +6,7 @@ import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
 import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
 import { roundToHalves } from '../../worker/engine/host-kernels.ts';
 import { elementsOf } from '../../worker/engine/tensor.ts';
-import { loadModel } from '../../worker/inspect/model.ts';
+import { exportModel, loadModel } from '../../worker/inspect/model.ts';
 import { S3Storage } from '../../worker/io/storage/s3.ts';
 import { startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
 import { fixture, readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -126,6 +126,26 @@ describe('a LoRA job and its base model', function () {
     assert.match(refused.message, /first was trained on \S+base, whose file model\.safetensors has changed/);
     writeFileSync(file, content);
     await complete(rig, { ...second, attempt: 2 });
+  });
+
+  it('verifies the vision tower that a full fine-tuning copies, and resumes without hashing it again @e2e', async () => {
+    cpSync(fixture('gemma3-vision'), at('base'), { recursive: true });
+    const job = lora(at('base'), { rank: 0 });
+    await complete(rig, { ...job, steps: 1 });
+    const file = at('base/model.safetensors');
+    const content = readFileSync(file);
+    writeFileSync(file, content.with(-4, content.at(-4)! ^ 1));
+    const { workers } = await complete(rig, { ...job, steps: 2, attempt: 2 });
+    assert.match(outputs(workers), /the export copies are in \S+base, but its file model\.safetensors has changed/);
+
+    const location = { name: fixture('gemma3-vision') };
+    const { model } = await loadModel(at('checkpoints/uid-1/2/step-2.safetensors'), { location });
+    await exportModel(at('exported'), model);
+    const exported = await readSafetensors(at('exported/model.safetensors'));
+    const original = await readSafetensors(fixture('gemma3-vision/model.safetensors'));
+    assert.deepEqual(Object.keys(exported).sort(), Object.keys(original).sort());
+    for (const name of Object.keys(original).filter((key) => key.startsWith('vision_tower.')))
+      assert.deepEqual(exported[name], original[name]);
   });
 
   it('resumes a checkpoint of 0.4 from its own frozen weights, without a download @e2e', async () => {

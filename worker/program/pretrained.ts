@@ -6,8 +6,8 @@ export const dtypes = ['float32', 'bfloat16', 'float16'] as const;
 export type Dtype = (typeof dtypes)[number];
 
 /**
- * Where a weight has its initial values from: unchanged from the files of the `base` model, changed or provided by the
- * `adapter` that training starts from, or from neither, as a `new` head has. A table that was only resized is unchanged.
+ * Where the initial values of a weight come from: unchanged from the files of the `base` model, changed or provided by
+ * the `adapter` that training starts from, or from neither, as for a `new` head. Resizing a table does not change it.
  */
 export type Origin = 'base' | 'adapter' | 'new';
 

@@ -8,7 +8,10 @@ const counting = (numSamples: number) => ({
   getItem: (index: number) => ({ x: tokensFrom(index), y: tokensFrom(index + 1) }),
 });
 
-/** Trains a LoRA adapter for `model`. Like a built-in program, it stores a best model at step 0. */
+/**
+ * Trains a LoRA adapter for `model`, or with rank 0 all its weights. Like a built-in program, it stores a best model at
+ * step 0.
+ */
 export default defineTraining({
   parameters: z.object({
     model: z.string(),
@@ -16,7 +19,7 @@ export default defineTraining({
     quantization: z.literal('nf4').optional(),
   }),
   model: async (tf, { model, rank, quantization }) =>
-    (await fromPretrained(model)).build(tf, { sequenceLength, lora: { rank }, quantization }),
+    (await fromPretrained(model)).build(tf, { sequenceLength, lora: rank > 0 ? { rank } : undefined, quantization }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => ({ kind: 'adamw', learningRate: 1e-2 }),
   data: () => counting(60),

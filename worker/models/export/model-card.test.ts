@@ -71,8 +71,12 @@ describe('a model card', () => {
   it("names the first stage's base for a model that is merged into that of a job", () => {
     const source = { name: '/volume/models/default/full', job: 'full' };
     const config = { ...pretrained.config, _hayate: { base: pretrained.source } };
-    const card = modelCard({ ...pretrained, source, config }, history);
+    const card = modelCard({ ...pretrained, source, config }, history, { merge: true });
     assert.partialDeepStrictEqual(metadataOf(card), { library_name: 'transformers', base_model: 'Qwen/Qwen3-8B' });
     assert.match(card, /the model of job full/);
+
+    const ofAdapter = modelCard({ ...pretrained, source, config }, history);
+    assert.match(ofAdapter, /A LoRA adapter for the model of job full/);
+    assert.equal(metadataOf(ofAdapter).base_model, undefined);
   });
 });

@@ -67,7 +67,8 @@ export function allowMissingWeights(isAllowed = true): void {
 /**
  * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
  * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config, its
- * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. Of a multimodal model, it is the text model.
+ * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. Of a
+ * multimodal model, it is the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting

@@ -131,8 +131,8 @@ export class Modules {
   }
 
   /**
-   * An output head that shares the weight of `embedding`. If LoRA trains one of the two, PEFT does not change the other.
-   * The head is then a linear layer that starts as a copy of the embedding.
+   * An output head that shares the weight of `embedding`. If LoRA trains one of the two, PEFT does not change the
+   * other. The head is then a linear layer that starts as a copy of the embedding.
    * @param options `linear` names the `nn.Linear` with that weight, if it is a submodule of `name`
    */
   tiedHead(name: string, embedding: Layer, { useBias = false, linear = name } = {}): Layer {
