@@ -1,0 +1,59 @@
+import { hasLayerInputs, hasOneTable, modulesOf, type RoundTripCase, type Stage } from './random-case.ts';
+
+/** A reason of docs/guides/hugging-face.md for which Hayate may refuse a job. */
+interface Reason {
+  name: string;
+  message: RegExp;
+  /** @param stage undefined for the job that only evaluates the input */
+  isTrue: (testCase: RoundTripCase, stage: Stage | undefined) => boolean;
+}
+
+const continuesInput = ({ adapter, stages }: RoundTripCase, stage: Stage | undefined) =>
+  adapter !== undefined && stage === stages[0] && stage.lora !== 'none';
+
+const reasons: Reason[] = [
+  {
+    name: 'DoRA',
+    message: /use_dora in adapter_config.json is not supported/,
+    isTrue: ({ adapter }) => adapter?.settings.use_dora === true,
+  },
+  {
+    name: 'ensure_weight_tying',
+    message: /ensure_weight_tying in adapter_config.json is not supported/,
+    isTrue: ({ adapter }) => adapter?.settings.ensure_weight_tying === true,
+  },
+  {
+    name: 'GPT-2 with its own head',
+    message: /tie_word_embeddings.* is not supported/,
+    isTrue: ({ base }) => base.architecture === 'gpt2' && ['untied', 'differingCopy'].includes(base.head),
+  },
+  {
+    name: 'continuing an attention with several ranks or alphas',
+    message: /one attention differ in rank or alpha/,
+    isTrue: (testCase, stage) => continuesInput(testCase, stage) && hasUnevenAttention(testCase),
+  },
+  {
+    name: "adding tokens to Gemma 4's inputs for each layer",
+    message: /vocab_size_per_layer_input/,
+    isTrue: ({ base }, stage) => hasLayerInputs(base) && Boolean(stage?.addedTokens.length),
+  },
+  {
+    name: 'adding tokens while LoRA trains only one table',
+    message: /both the embedding and lm_head, or neither/,
+    isTrue: (testCase, stage) => Boolean(stage?.addedTokens.length) && stage!.lora !== 'none' && hasOneTable(testCase),
+  },
+];
+
+function hasUnevenAttention({ base, adapter }: RoundTripCase): boolean {
+  const { rank_pattern, alpha_pattern, target_modules, exclude_modules = [] } = adapter!.settings;
+  const { attention, output } = modulesOf(base.architecture);
+  const isTargeted = (name: string) => target_modules === 'all-linear' || target_modules.includes(name);
+  const adapted = [...attention, output].filter((name) => isTargeted(name) && !exclude_modules.includes(name));
+  const patterns = Object.keys({ ...rank_pattern, ...alpha_pattern });
+  return adapted.length > 1 && adapted.some((name) => patterns.includes(name));
+}
+
+/** The name of the reason that the message gives, provided that the case has that property. */
+export function trueReason(message: string, testCase: RoundTripCase, stage: Stage | undefined): string | undefined {
+  return reasons.find((reason) => reason.message.test(message) && reason.isTrue(testCase, stage))?.name;
+}
