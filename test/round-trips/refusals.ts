@@ -18,14 +18,13 @@ const reasons: Reason[] = [
     isTrue: ({ adapter }) => adapter?.settings.use_dora === true,
   },
   {
-    name: 'ensure_weight_tying',
-    message: /ensure_weight_tying in adapter_config.json is not supported/,
-    isTrue: ({ adapter }) => adapter?.settings.ensure_weight_tying === true,
-  },
-  {
-    name: 'GPT-2 with its own head',
-    message: /tie_word_embeddings.* is not supported/,
-    isTrue: ({ base }) => base.architecture === 'gpt2' && ['untied', 'differingCopy'].includes(base.head),
+    name: 'continuing low-rank matrices that the embedding shares with the head',
+    message: /shares the low-rank matrices of the embedding with lm_head/,
+    isTrue: (testCase, stage) => {
+      const { ensure_weight_tying: isTied, target_modules: targets = [] } = testCase.adapter?.settings ?? {};
+      const targetsTable = ['embed_tokens', 'wte', 'lm_head'].some((name) => targets.includes(name));
+      return continuesInput(testCase, stage) && isTied === true && targetsTable;
+    },
   },
   {
     name: 'continuing an attention with several ranks or alphas',
@@ -38,8 +37,8 @@ const reasons: Reason[] = [
     isTrue: ({ base }, stage) => hasLayerInputs(base) && Boolean(stage?.addedTokens.length),
   },
   {
-    name: 'adding tokens while LoRA trains only one table',
-    message: /both the embedding and lm_head, or neither/,
+    name: 'adding tokens to a tied embedding while LoRA saves the head',
+    message: /PEFT cannot train single rows of a tied embedding together with all of lm_head/,
     isTrue: (testCase, stage) => Boolean(stage?.addedTokens.length) && stage!.lora !== 'none' && hasOneTable(testCase),
   },
 ];

@@ -277,7 +277,7 @@ function withAdapters(
 
 /**
  * The tensors that training does not use, such as those for images. They stay in the files of the base model, and are
- * in no checkpoint. They keep their bytes, unless the adapter changes them or the user has asked for another dtype.
+ * in no checkpoint. They keep their dtype unless the user has asked for another, since no later stage trains them.
  */
 async function copiedTensors(model: TrainedModel, options: ResolvedOptions): Promise<ExportedTensor[]> {
   const pretrained = model.layers.pretrained!;
@@ -287,7 +287,7 @@ async function copiedTensors(model: TrainedModel, options: ResolvedOptions): Pro
   const carried = carriedTensors(model).map((each) => withoutFile(partOf(each, 0, each.shape)));
   const tensors = { base: await files.open(), adapter: carried.length > 0 ? carried : undefined };
   return matchTensors(pretrained, new Map(), tensors).copies.map(({ stored, values }): ExportedTensor => {
-    const exportDtype = options.keepsDtypes ? dtypeOf(stored) : undefined;
+    const exportDtype = options.convertsCopies ? undefined : dtypeOf(stored);
     if (values !== stored) return { ...values, exportDtype, isTrained: true };
     const isConverted = options.convertsCopies && isFloatType(stored.dtype);
     return isConverted ? { ...stored, mayBeInfinite: true } : { ...stored, copyOf: stored };

@@ -247,7 +247,9 @@ export class LoraTargets {
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
     // Whether PEFT's all-linear includes the experts depends on the model, so it agrees with either.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    const given = this.#replayed({ targetModules });
+    // A name such as down_proj may be meant for a shared expert alone. Other names must not ask for frozen experts.
+    const others = targetModules.filter((name) => !adapted.some((module) => endsWith(module, name)));
+    const given = this.#replayed({ targetModules: others });
     return isSameSelection && given.#adaptedStacks.every((stack) => this.#stacks.get(stack));
   }
 
