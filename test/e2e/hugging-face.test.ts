@@ -56,7 +56,10 @@ describe('the SmolLM2 example', function () {
       /⟦kube.*warning: training data: \d+ of 65 rows were cut/s,
     );
     assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json']);
-    assert.ok(hub.ranges.every(({ bytes }) => bytes < 4096), 'validate reads only the headers of the weights');
+    assert.ok(
+      hub.ranges.every(({ bytes }) => bytes < 4096),
+      'validate reads only the headers of the weights',
+    );
     assert.ok((await train()) < 1);
     assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 2);
 

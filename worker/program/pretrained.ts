@@ -149,7 +149,7 @@ export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
 export interface StoredDtypes {
   /** The dtype of most values. */
   usual: Dtype;
-  /** By the name of the weight. For example, Qwen3.5 keeps `A_log` in float32. */
+  /** By the name of the weight or copied tensor. For example, Qwen3.5 keeps `A_log` in float32. */
   others: Readonly<Record<string, Dtype>>;
 }
 

@@ -212,10 +212,11 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     const entries = withAdapters(mapping, await toStateDict(mapping, stored), adapters, model);
     stateDict.push(...entries.map((entry) => ({ isTrained, exportDtype, ...entry })));
   }
-  stateDict.push(...(await copiedTensors(model, options)));
+  const copies = await copiedTensors(model, options);
+  stateDict.push(...copies.tensors);
 
   const untied = weights.some(({ tiedTo }) => tiedTo !== undefined) ? { tie_word_embeddings: false } : {};
-  const { others = {} } = pretrained.dtypes ?? {};
+  const others = { ...pretrained.dtypes?.others, ...copies.widenedFrom };
   const otherDtypes = Object.keys(others).length > 0 ? others : undefined;
   const lineage = { base: hubBaseOf(pretrained), ...(!keepsDtypes && { dtype: baseDtypeOf(pretrained), otherDtypes }) };
   // transformers 4 calls it torch_dtype.
@@ -277,21 +278,32 @@ function withAdapters(
 
 /**
  * The tensors that training does not use, such as those for images. They stay in the files of the base model, and are
- * in no checkpoint. They keep their dtype unless the user has asked for another, since no later stage trains them.
+ * in no checkpoint. They keep their bytes, unless the adapter changes them or the user has asked for another dtype.
+ * @returns also the original dtypes of the changed tensors, which an export of a later stage restores
  */
-async function copiedTensors(model: TrainedModel, options: ResolvedOptions): Promise<ExportedTensor[]> {
+async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies, onDownload }: ResolvedOptions) {
   const pretrained = model.layers.pretrained!;
-  if (!copiesTensors(pretrained)) return [];
-  const openBase = baseOpener({ onProgress: options.onDownload });
+  const tensors: ExportedTensor[] = [];
+  const widenedFrom: Record<string, Dtype> = {};
+  if (!copiesTensors(pretrained)) return { tensors, widenedFrom };
+
+  const openBase = baseOpener({ onProgress: onDownload });
   const files = model.base ?? openBase({ model: model.layers, referenced: [] }, defaultStorage)!;
   const carried = carriedTensors(model).map((each) => withoutFile(partOf(each, 0, each.shape)));
-  const tensors = { base: await files.open(), adapter: carried.length > 0 ? carried : undefined };
-  return matchTensors(pretrained, new Map(), tensors).copies.map(({ stored, values }): ExportedTensor => {
-    const exportDtype = options.convertsCopies ? undefined : dtypeOf(stored);
-    if (values !== stored) return { ...values, exportDtype, isTrained: true };
-    const isConverted = options.convertsCopies && isFloatType(stored.dtype);
-    return isConverted ? { ...stored, mayBeInfinite: true } : { ...stored, copyOf: stored };
-  });
+  const sources = { base: await files.open(), adapter: carried.length > 0 ? carried : undefined };
+  for (const { stored, values } of matchTensors(pretrained, new Map(), sources).copies) {
+    const originalDtype = pretrained.dtypes?.others[stored.name] ?? dtypeOf(stored);
+    const isChanged = values !== stored || originalDtype !== dtypeOf(stored);
+    if (isChanged) {
+      tensors.push({ ...values, exportDtype: keepsDtypes ? originalDtype : undefined, isTrained: true });
+      widenedFrom[stored.name] = originalDtype;
+    } else if (convertsCopies && isFloatType(stored.dtype)) {
+      tensors.push({ ...stored, mayBeInfinite: true });
+    } else {
+      tensors.push({ ...stored, copyOf: stored });
+    }
+  }
+  return { tensors, widenedFrom };
 }
 
 /** Why a model has no Hugging Face format, or undefined if it has one. */
