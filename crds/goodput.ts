@@ -15,7 +15,7 @@ export const goodput = z
     state: z.enum(goodputStates).optional(),
   })
   .describe(
-    "Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.",
+    "Breakdown of the wall time from the job's creation, or from the success of its dependencies, until time. The job has been in state since then; a finished job has no state.",
   );
 
 export type Goodput = z.output<typeof goodput>;

@@ -4,6 +4,7 @@ import { type CelRule, withRules } from './cel-rule.ts';
 import { checkpoint } from './checkpoint.ts';
 import { communication, quantization, transport } from './communication.ts';
 import { credentialsReference } from './credentials.ts';
+import { dependsOn, dependsOnImmutable, succeededDependencies } from './depends-on.ts';
 import { elasticStatus } from './elastic.ts';
 import { failure, failurePolicy } from './failure-policy.ts';
 import { goodput } from './goodput.ts';
@@ -97,7 +98,13 @@ const cleanup = z
       .describe(
         "Which pods are deleted when the job has finished. In a Kueue queue, None acts like Running, so that the job's GPUs are freed with its quota.",
       ),
-    ttlSecondsAfterFinished: z.int32().min(0).optional().describe('Time after which a finished job is deleted.'),
+    ttlSecondsAfterFinished: z
+      .int32()
+      .min(0)
+      .optional()
+      .describe(
+        'Time after which a finished job is deleted. The deletion waits until the jobs that depend on it have recorded its outcome.',
+      ),
   })
   .describe('Cleanup policy for finished jobs.');
 
@@ -127,9 +134,10 @@ const specFields = z.object({
     .min(1)
     .optional()
     .describe(
-      'The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.',
+      'The job fails this long after status.startTime, including scheduling and restarts, but not the wait for dependsOn. Suspending the job, or its eviction by Kueue, resets the timer.',
     ),
   managedBy,
+  dependsOn,
   scheduling,
   limits: z
     .object({
@@ -192,6 +200,7 @@ export const trainingJobSpec = withRules(
   ...['workers', 'training', 'communication.port'].map(whileSuspended),
   schedulingWhileSuspended,
   managedByImmutable,
+  dependsOnImmutable,
 );
 
 const time = z.iso.datetime();
@@ -204,6 +213,7 @@ export type ConditionType =
   | 'CheckpointOverdue'
   | 'CheckpointsPersistent'
   | 'DataPrepared'
+  | 'DependenciesMet'
   | 'InitialWeightsMatched'
   | 'MemoryBudgetLowered'
   | 'NodeLost'
@@ -230,6 +240,7 @@ const condition = z.object({
 
 export const phases = [
   'Pending',
+  'Waiting',
   'Queued',
   'Starting',
   'Running',
@@ -374,6 +385,7 @@ export const trainingJobStatus = z.object({
     .describe(
       'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
     ),
+  succeededDependencies: succeededDependencies.optional(),
   scheduling: schedulingStatus.optional(),
   elastic: elasticStatus.optional(),
   goodput: goodput.optional(),

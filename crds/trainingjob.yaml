@@ -70,6 +70,9 @@ spec:
                 - rule: "has(self.managedBy) ? has(oldSelf.managedBy) && self.managedBy == oldSelf.managedBy : !has(oldSelf.managedBy)"
                   message: managedBy is immutable; delete the job and apply it again
                   fieldPath: .managedBy
+                - rule: "has(self.dependsOn) ? has(oldSelf.dependsOn) && self.dependsOn == oldSelf.dependsOn : !has(oldSelf.dependsOn)"
+                  message: dependsOn is immutable; delete the job and apply it again
+                  fieldPath: .dependsOn
               properties:
                 suspend:
                   type: boolean
@@ -715,7 +718,7 @@ spec:
                       format: int32
                 activeDeadlineSeconds:
                   type: integer
-                  description: The job fails this long after status.startTime, including scheduling and restarts. Suspending the job, or its eviction by Kueue, resets the timer.
+                  description: The job fails this long after status.startTime, including scheduling and restarts, but not the wait for dependsOn. Suspending the job, or its eviction by Kueue, resets the timer.
                   minimum: 1
                   maximum: 2147483647
                   format: int32
@@ -724,6 +727,26 @@ spec:
                   description: Controller that manages the job, as a domain-prefixed path. The operator ignores the job unless this is unset or hayate.dev/trainingjob-controller. Immutable.
                   maxLength: 63
                   pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?[/][-A-Za-z0-9._~/]+$
+                dependsOn:
+                  type: array
+                  description: Jobs that must succeed before this job starts. Until then, the job has the phase Waiting, and no pods or quota. If one of them fails, the job fails. Immutable.
+                  maxItems: 16
+                  items:
+                    type: object
+                    required:
+                      - name
+                    properties:
+                      name:
+                        type: string
+                        description: Name of a TrainingJob in the same namespace. It may be created later than this job.
+                        maxLength: 63
+                        pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                      status:
+                        type: string
+                        description: The state to wait for. As in JobSet, Complete means that the job has succeeded.
+                        default: Complete
+                        enum:
+                          - Complete
                 scheduling:
                   type: object
                   description: Queueing. Local runs ignore it.
@@ -762,7 +785,7 @@ spec:
                         - All
                     ttlSecondsAfterFinished:
                       type: integer
-                      description: Time after which a finished job is deleted.
+                      description: Time after which a finished job is deleted. The deletion waits until the jobs that depend on it have recorded its outcome.
                       minimum: 0
                       maximum: 2147483647
                       format: int32
@@ -777,6 +800,7 @@ spec:
                   type: string
                   enum:
                     - Pending
+                    - Waiting
                     - Queued
                     - Starting
                     - Running
@@ -998,6 +1022,22 @@ spec:
                     time:
                       type: string
                       format: date-time
+                succeededDependencies:
+                  type: array
+                  description: The jobs of spec.dependsOn that have succeeded. They count even if they are deleted afterwards.
+                  maxItems: 16
+                  items:
+                    type: object
+                    required:
+                      - name
+                      - uid
+                    properties:
+                      name:
+                        type: string
+                        maxLength: 63
+                      uid:
+                        type: string
+                        maxLength: 128
                 scheduling:
                   type: object
                   description: "waitingFor: what the job lacks to place all workers. yields: how often it has released its pods for other jobs since it last ran. returnedAdmissions: how often it could not start within an admission of Kueue since it last ran."
@@ -1091,7 +1131,7 @@ spec:
                       format: date-time
                 goodput:
                   type: object
-                  description: Breakdown of the wall time from the job's creation until time. The job has been in state since then; a finished job has no state.
+                  description: Breakdown of the wall time from the job's creation, or from the success of its dependencies, until time. The job has been in state since then; a finished job has no state.
                   required:
                     - queuedSeconds
                     - startingSeconds

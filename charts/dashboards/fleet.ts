@@ -7,6 +7,7 @@ const selector = 'namespace=~"$namespace"';
 /** Each phase has the same colour in every panel. */
 const phaseColors = {
   Pending: 'yellow',
+  Waiting: 'purple',
   Queued: 'yellow',
   Starting: 'blue',
   Running: 'green',

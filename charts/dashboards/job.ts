@@ -52,7 +52,7 @@ function progress() {
     statPanel({
       title: 'Phase',
       description:
-        'Running: the job is training. Queued: Kueue has not admitted it. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again. Blue annotations mark where an elastic job has changed its number of workers.',
+        'Running: the job is training. Waiting: a job that it depends on has not succeeded yet. Queued: Kueue has not admitted it. Pending or Starting: workers are waiting to be scheduled. Restarting: a worker failed; see the red annotations below. Failed: fix the job and apply it again. Blue annotations mark where an elastic job has changed its number of workers.',
       queries: {
         '{{phase}}': `max by (phase) (hayate_job_phase{${selector}}) == 1`,
         '{{workers}} workers': `count_values("workers", max(hayate_job_workers{${selector}}))`,
@@ -226,7 +226,7 @@ function goodput() {
     timeSeriesPanel({
       title: 'Wall time by state',
       description:
-        'The states add up to the age of the job. Queued: waiting for admission, quota or nodes. Starting: image pull, rendezvous and compilation. Recovering: from a failure until all workers are ready again.',
+        'The states add up to the age of the job, without its wait for other jobs. Queued: waiting for admission, quota or nodes. Starting: image pull, rendezvous and compilation. Recovering: from a failure until all workers are ready again.',
       queries: { '{{state}}': seconds },
       colors: { Training: 'green', Queued: 'yellow', Starting: 'blue', Recovering: 'red', Suspended: 'purple' },
       unit: 's',

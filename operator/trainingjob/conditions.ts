@@ -52,6 +52,7 @@ const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
   'Accepted',
   'Admitted',
   'CheckpointsPersistent',
+  'DependenciesMet',
   'InitialWeightsMatched',
   'Running',
 ]);
@@ -104,6 +105,7 @@ function phaseOf(status: TrainingJobStatus): Phase {
   if (isTrue(status, 'Failed')) return 'Failed';
   if (isTrue(status, 'Succeeded')) return 'Succeeded';
   if (isTrue(status, 'Suspended')) return 'Suspended';
+  if (conditionOf(status, 'DependenciesMet')?.status === 'False') return 'Waiting';
   if (conditionOf(status, 'Admitted')?.status === 'False') return 'Queued';
   if (isTrue(status, 'Running')) return 'Running';
   if (isTrue(status, 'Restarting')) return 'Restarting';

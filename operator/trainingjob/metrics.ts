@@ -1,5 +1,5 @@
 import { goodputStates } from '@hayate/crds/goodput.ts';
-import { phases, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { type ConditionType, phases, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isTrue } from './conditions.ts';
 import { goodputAt, goodputFields } from './status/status.ts';
 
@@ -37,13 +37,13 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_waiting_seconds',
-    help: 'Time that the job has been waiting for admission, scheduling, worker startup or its next attempt. 0 if it is running, suspended or finished.',
+    help: 'Time that the job has been waiting for admission, scheduling, worker startup or its next attempt. 0 if it is running, suspended, finished or waiting for its dependencies.',
     read: (job) => [[waitingSeconds(job)]],
   },
   {
     // A gauge, because a scrape between a transition and its status update overestimates the previous state.
     name: 'hayate_job_state_seconds',
-    help: "Wall time since the job's creation, by state. Goodput is the fraction in the state Training.",
+    help: "Wall time since the job's creation, or since its dependencies succeeded, by state. Goodput is the fraction in the state Training.",
     labels: ['state'],
     read: ({ status, nowMs }) => {
       const goodput = status.goodput && goodputAt(status.goodput, nowMs);
@@ -153,7 +153,8 @@ function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
   // Running became false when the last attempt ended, Suspended when the job was resumed.
-  const times = [changedMs(status, 'Running'), changedMs(status, 'Suspended')].filter((ms) => ms !== undefined);
+  const types = ['Running', 'Suspended', 'DependenciesMet'] as const;
+  const times = types.flatMap((type) => changedMs(status, type) ?? []);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;
 }
 
@@ -162,7 +163,7 @@ function progressMs(status: TrainingJobStatus): number {
   return Math.max(Date.parse(status.progress?.time ?? '') || 0, readyMs ?? 0) || Number.NaN;
 }
 
-function changedMs(status: TrainingJobStatus, type: 'Running' | 'Suspended'): number | undefined {
+function changedMs(status: TrainingJobStatus, type: ConditionType): number | undefined {
   const condition = conditionOf(status, type);
   return condition === undefined ? undefined : Date.parse(condition.lastTransitionTime);
 }

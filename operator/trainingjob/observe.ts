@@ -70,6 +70,8 @@ export interface Observed {
   standby: Pod[];
   /** Worker pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
+  /** All jobs, including this one. */
+  jobs: Cache<StoredJob>;
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
   podsOf: (other: StoredJob) => Pod[];
@@ -160,6 +162,7 @@ export function observe(
     pods,
     standby: owned.filter(isStandby),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
+    jobs: caches.jobs,
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),
     nodes,

@@ -2,6 +2,7 @@ import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts'
 import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
 import type { Plan, PlanSettings } from './decision.ts';
+import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
@@ -86,7 +87,10 @@ const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnin
  */
 export function planJob(given: Observed, settings: PlanSettings): Plan {
   const observed = { ...given, job: given.job && { ...given.job, hasSharedVolume: settings.hasSharedVolume } };
-  const plan = planUnrunnableJob(observed, settings) ?? planValidJob(observed, observed.job!, settings);
+  const plan =
+    planUnrunnableJob(observed, settings) ??
+    planDependencies(observed, observed.job!) ??
+    planValidJob(observed, observed.job!, settings);
   return cleanupStages.reduce((amended, stage) => stage(observed, amended), plan);
 }
 
@@ -136,7 +140,7 @@ function stateOf({ observed, job }: Planning): JobState {
 function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan {
   switch (state) {
     case 'Finished':
-      return cleanUp(observed, job);
+      return cleanUp(observed, withTtlDeferred(observed, job));
     case 'FinishedWhileStopping':
       return succeed(observed, job);
     case 'Suspended':
@@ -170,6 +174,8 @@ function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
   return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
 }
 
+/** The wait for other jobs is not counted, because it says nothing about the cluster. */
 function countGoodput(observed: Observed, plan: Plan): Plan {
+  if (awaitsDependencies(observed.stored.spec, observed.status)) return plan;
   return { ...plan, status: withGoodput(observed, plan.status) };
 }

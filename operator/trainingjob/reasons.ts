@@ -22,6 +22,12 @@ export const conditionReasons = [
   'MaxRestartsReached',
   'FailurePolicy',
   'DeadlineExceeded',
+  // Dependencies
+  'DependencyPending',
+  'DependencyNotFound',
+  'DependencyCycle',
+  'DependencyFailed',
+  'DependenciesSucceeded',
   // Scheduling
   'Waiting',
   'QuotaExceeded',

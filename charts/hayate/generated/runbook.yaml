@@ -8,6 +8,7 @@ HayateJobFailed: |-
 
   - `MaxRestartsReached`: see HayateJobRestartingFrequently.
   - `FailurePolicy`: the message names the rule that failed the job.
+  - `DependencyFailed`: a job that it depends on has failed.
   - `DeadlineExceeded`: raise the `activeDeadlineSeconds` that the message names.
 HayateJobStalled: |-
   **Meaning.** All workers are running, but none has completed a step for 15 minutes. Data loading has probably stalled,

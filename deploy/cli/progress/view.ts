@@ -128,6 +128,8 @@ function waitingText(state: JobState): string {
   switch (state.phase) {
     case 'Pending':
       return 'waiting for the operator';
+    case 'Waiting':
+      return 'waiting for other jobs';
     case 'Queued':
       return 'waiting in the queue';
     case 'Starting':
@@ -193,7 +195,8 @@ export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): st
 
 function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {
   const { job, phase, attempt, message } = event;
-  if (isFinished(phase) || phase === 'Pending') return [];
+  // The event `waiting` names the jobs that a job waits for.
+  if (isFinished(phase) || phase === 'Pending' || phase === 'Waiting') return [];
   const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {
     case 'Queued':

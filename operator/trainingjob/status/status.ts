@@ -206,7 +206,8 @@ export function withGoodput(observed: Observed, status: TrainingJobStatus): Trai
   const state = stateOf(status, observed.pods);
   if (goodput !== undefined && goodput.state === state && progress?.time === status.progress?.time) return status;
   const created = observed.stored.metadata.creationTimestamp ?? timestamp(observed.nowMs);
-  const { state: _previous, ...totals } = goodputAt(goodput ?? initialGoodput(created), observed.nowMs);
+  const since = conditionOf(status, 'DependenciesMet')?.lastTransitionTime ?? created;
+  const { state: _previous, ...totals } = goodputAt(goodput ?? initialGoodput(since), observed.nowMs);
   return { ...status, goodput: { ...totals, ...(state && { state }) } };
 }
 

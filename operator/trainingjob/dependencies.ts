@@ -1,0 +1,145 @@
+/** Holds a job back until the jobs of its `spec.dependsOn` have succeeded. See docs/design/operator-and-recovery.md. */
+import { isDeepStrictEqual } from 'node:util';
+import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
+import { isManagedExternally } from '@hayate/crds/managed-by.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { keyOf } from '../kube/object.ts';
+import type { KeyedQueue } from '../kube/queue.ts';
+import type { Reflector } from '../kube/reflector.ts';
+import { accepted, conditionOf, isFinished, isTrue, normal, warning } from './conditions.ts';
+import type { Plan } from './decision.ts';
+import type { Job } from './desired/labels.ts';
+import type { Observed, StoredJob } from './observe.ts';
+import { suspend } from './phases/between-attempts.ts';
+import { fail } from './status/end-attempt.ts';
+import { completeStatus, countWorkers } from './status/status.ts';
+
+/** A job of `spec.dependsOn`. */
+type Dependency =
+  | { name: string; state: 'Succeeded'; uid: string }
+  | { name: string; state: 'Failed' | 'Unfinished' | 'Missing' };
+
+/** The reason and message of the condition DependenciesMet. */
+interface Verdict {
+  reason: `Dependency${'Failed' | 'Cycle' | 'NotFound' | 'Pending'}` | 'DependenciesSucceeded';
+  message: string;
+}
+
+/** Whether a job still waits for other jobs. Once all have succeeded, later changes to them have no effect. */
+export function awaitsDependencies(spec: unknown, status: TrainingJobStatus): boolean {
+  const hasStarted = (status.attempt ?? 0) > 0;
+  return dependencyNames(spec).length > 0 && !hasStarted && !isFinished(status) && !isTrue(status, 'DependenciesMet');
+}
+
+/**
+ * The plan for a job that waits for other jobs, or undefined for any other. The plan only changes the status, so a
+ * waiting job has no pods, PodGroup or Workload.
+ */
+export function planDependencies(observed: Observed, job: Job): Plan | undefined {
+  if (!awaitsDependencies(job.spec, observed.status)) return undefined;
+  const dependencies = dependencyNames(job.spec).map((name) => observeDependency(observed, name));
+  const verdict = verdictOn(dependencies, observed);
+  const { reason, message } = verdict;
+  const succeededDependencies = dependencies.flatMap((each) =>
+    each.state === 'Succeeded' ? [{ name: each.name, uid: each.uid }] : [],
+  );
+  const recorded = { ...observed.status, succeededDependencies, workers: countWorkers(observed, job) };
+  const met = { type: 'DependenciesMet', status: reason === 'DependenciesSucceeded', ...verdict } as const;
+  const withVerdict = { ...observed, status: completeStatus(observed, recorded, [accepted, met]) };
+  if (reason === 'DependencyFailed') return fail(withVerdict, reason, message);
+  if (job.spec.suspend) return suspend(withVerdict, job);
+
+  const status = completeStatus(observed, withVerdict.status, [
+    { type: 'Running', status: false, ...verdict },
+    { type: 'Suspended', status: false, reason: 'Resumed', message: 'spec.suspend is false' },
+  ]);
+  const isNew = conditionOf(observed.status, 'DependenciesMet')?.message !== message;
+  const eventOf = reason === 'DependencyCycle' || reason === 'DependencyNotFound' ? warning : normal;
+  return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [] };
+}
+
+/** An existing job takes precedence over a recorded one of its name, because `job:NAME` also means the latest job. */
+function observeDependency(observed: Observed, name: string): Dependency {
+  const stored = existingJob(observed, name);
+  if (stored === undefined) {
+    const recorded = observed.status.succeededDependencies?.find((each) => each.name === name);
+    return recorded === undefined ? { name, state: 'Missing' } : { ...recorded, state: 'Succeeded' };
+  }
+  if (isTrue(statusOf(stored), 'Succeeded')) return { name, state: 'Succeeded', uid: stored.metadata.uid ?? '' };
+  return { name, state: isTrue(statusOf(stored), 'Failed') ? 'Failed' : 'Unfinished' };
+}
+
+function verdictOn(dependencies: readonly Dependency[], observed: Observed): Verdict {
+  const { name, namespace } = observed.identity;
+  const namesOf = (state: Dependency['state']) =>
+    dependencies
+      .filter((each) => each.state === state)
+      .map((each) => `job ${each.name}`)
+      .join(' and ');
+  const failed = namesOf('Failed');
+  if (failed !== '') {
+    const advice = 'fix that failure, and then delete this job and apply it again';
+    return { reason: 'DependencyFailed', message: `the job depends on ${failed}, which failed; ${advice}` };
+  }
+  const cycle = dependencyPath(name, name, (other) => awaitedBy(existingJob(observed, other)));
+  if (cycle !== undefined) {
+    const advice = 'delete one of these jobs, and apply it again without that dependency';
+    return { reason: 'DependencyCycle', message: `spec.dependsOn forms a cycle: ${cycle.join(' → ')}; ${advice}` };
+  }
+  const missing = namesOf('Missing');
+  if (missing !== '') {
+    const advice = 'apply what is missing, or delete this job and apply it again with another spec.dependsOn';
+    return {
+      reason: 'DependencyNotFound',
+      message: `waiting for ${missing}, not found in namespace ${namespace}; ${advice}`,
+    };
+  }
+  const unfinished = namesOf('Unfinished');
+  if (unfinished !== '') return { reason: 'DependencyPending', message: `waiting for ${unfinished} to succeed` };
+  return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
+}
+
+/** Returns a finished job without its TTL while a waiting job has not recorded its outcome. */
+export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
+  const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
+  if (ttlSecondsAfterFinished === undefined) return job;
+  const hasRecorded = (other: StoredJob) => statusOf(other).succeededDependencies?.some(({ uid }) => uid === job.uid);
+  return dependentsOf(stored, jobs.list()).every(hasRecorded) ? job : { ...job, spec: { ...job.spec, cleanup } };
+}
+
+/**
+ * Requeues both sides of a dependency when one changes: the jobs that wait for a job, and the jobs that it depends on,
+ * whose TTL it may have deferred.
+ */
+export function wakeDependencies(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
+  const factsOf = (job: StoredJob) => {
+    const status = statusOf(job);
+    const verdict = conditionOf(status, 'DependenciesMet');
+    return [job.metadata.deletionTimestamp, isFinished(status), verdict, status.succeededDependencies];
+  };
+  jobs.onChange((change) => {
+    if (change.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
+    const { metadata, spec } = change.object;
+    for (const dependent of dependentsOf(change.object, jobs.store.list())) queue.add(keyOf(dependent));
+    for (const name of dependencyNames(spec)) queue.add(`${metadata.namespace}/${name}`);
+  });
+}
+
+/** The jobs that wait for `job`. */
+function dependentsOf({ metadata: { name, namespace } }: StoredJob, jobs: readonly StoredJob[]): StoredJob[] {
+  return jobs.filter((other) => other.metadata.namespace === namespace && awaitedBy(other).includes(name));
+}
+
+/** The names of the jobs for which this operator holds `job` back. */
+function awaitedBy(job: StoredJob | undefined): string[] {
+  if (job === undefined || job.metadata.deletionTimestamp || isManagedExternally(job.spec)) return [];
+  return awaitsDependencies(job.spec, statusOf(job)) ? dependencyNames(job.spec) : [];
+}
+
+/** A job that is being deleted does not count, since its successor may be about to be applied. */
+function existingJob({ jobs, identity }: Observed, name: string): StoredJob | undefined {
+  const stored = jobs.get(`${identity.namespace}/${name}`);
+  return stored?.metadata.deletionTimestamp ? undefined : stored;
+}
+
+const statusOf = ({ status }: StoredJob) => (status ?? {}) as TrainingJobStatus;
