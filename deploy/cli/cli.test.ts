@@ -96,6 +96,43 @@ describe('hayate @integration', () => {
     assert.match(err, /spec\.managedBy names example\.com\/other/);
   });
 
+  const after = (name: string) => ({ dependsOn: [{ name }] });
+
+  it('runs a job after its dependency, in one run or in a later one', async () => {
+    const files = [manifest('second', 'steps', after('first')), manifest('first', 'steps')] as const;
+    const early = await run('run', files[0]);
+    assert.equal(early.status, 2);
+    assert.match(early.err, /second depends on job first, which is not in these files/);
+
+    const both = await run('run', ...files);
+    assert.equal(both.status, 0, both.out + both.err);
+    assert.match(
+      both.out,
+      /second: waiting for job first to succeed\n[^]*second: job first succeeded\n[^]*second: starting/,
+    );
+    assert.doesNotMatch(both.out, /not found/);
+    const later = await run('run', files[0]);
+    assert.equal(later.status, 0, later.out + later.err);
+    assert.match(later.out, /second: job first has succeeded in an earlier run/);
+  });
+
+  it('fails the jobs that wait for one that has failed, or that cannot start here', async () => {
+    const chain = [manifest('second', 'steps', after('first')), manifest('third', 'steps', after('second'))];
+    const containers = [{ name: 'worker', command: [join(directory, 'missing')] }];
+    const failures = [
+      { failurePolicy: { maxRestarts: 0 } },
+      { workers: { replicas: 1, template: { spec: { containers } } } },
+    ];
+    for (const failure of failures) {
+      const { status, out } = await run('run', manifest('first', 'fail-once', failure), ...chain);
+      assert.equal(status, 1);
+      assert.match(out, /first failed after/);
+      assert.match(out, /second failed after .*: the job depends on job first, which failed/);
+      assert.match(out, /third failed after .*: the job depends on job second, which failed/);
+    }
+    assert.equal((await run('run', ...chain)).status, 2);
+  });
+
   it('validates without a cluster and reports every problem in every file', async () => {
     const good = manifest('good', 'steps');
     assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is valid\n`, err: '' });

@@ -104,6 +104,8 @@ function defineCommands(program: Command) {
       'Run TrainingJobs on this machine',
       'A relative training.program.module is resolved against its manifest. ConfigMaps and Secrets in the manifests ' +
         'are created first. Ctrl-C saves a checkpoint, and prints the command that resumes from it.',
+      'Jobs run at the same time, unless spec.dependsOn orders them. A dependency that is not in the files must have ' +
+        'succeeded in an earlier run.',
       trainingExitStatus,
     )
       .addArgument(files)

@@ -8,9 +8,11 @@ import { configurationResource } from '@hayate/local/kubelet/inputs/configuratio
 import { ignoredFieldsWarning } from '@hayate/local/kubelet/inputs/ignored-fields.ts';
 import { isAlreadyExists } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { defaultDirectory } from './command.ts';
 import { CommandError } from './command-error.ts';
+import { hasSucceeded } from './export/find.ts';
 import { displayPath, logTail, shellQuote } from './format.ts';
 import { requireGpus } from './gpus.ts';
 import { type Configuration, type Manifest, requireConfiguration } from './manifest.ts';
@@ -22,6 +24,7 @@ import { isFinished, lastRootCause, unrecoverableFailure } from './progress/job-
 import { exitStatus, type JobResult, nextSteps, resultOf } from './progress/report.ts';
 import { createRunDirectory, fileLog } from './run-directory.ts';
 import { readLogTail, readReports, readSavedStep } from './run-results.ts';
+import { withoutEarlierRuns } from './stages.ts';
 
 export interface TrainRequest {
   kind: 'start' | 'run';
@@ -46,7 +49,7 @@ const tailLines = 12;
  * Starts a local cluster, runs the jobs, prints a report and shuts down.
  * @param offered GPUs of this machine
  * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted
- * @throws CommandError if there are not enough GPUs, or another controller manages a job
+ * @throws CommandError if there are not enough GPUs, another controller manages a job, or a dependency is missing
  */
 export async function train(
   request: TrainRequest,
@@ -57,7 +60,11 @@ export async function train(
   requireOwnJobs(request.jobs);
   requireGpus(request.jobs, offered.gpus);
   requireConfiguration(request.jobs, request.configuration);
+  const { jobs, notices } = withoutEarlierRuns(request.jobs, (namespace, name) =>
+    hasSucceeded(namespace, name, request.directory),
+  );
   const output = request.json ? jsonOutput(terminal) : textOutput(terminal);
+  for (const notice of notices) output.notice(notice);
   const run = createRunDirectory(request.directory, request.kind, terminal.now(), terminal.pid);
   let cluster: Cluster | undefined;
   const results: JobResult[] = [];
@@ -70,7 +77,7 @@ export async function train(
     const log = fileLog(join(run.path, 'cluster.log'));
     cluster = await startCluster({ directory: run.path, ...offered, log, signal });
     output.cluster(cluster);
-    const followed = await trainOn(cluster, request, output, terminal, signal, results);
+    const followed = await trainOn(cluster, { ...request, jobs }, output, terminal, signal, results);
     running = followed.filter(({ state }) => !isFinished(state.phase));
     if (request.keep && !signal.aborted) {
       output.notice(`the cluster stays up until Ctrl-C: export KUBECONFIG=${cluster.kubeconfigPath}`);
@@ -86,7 +93,7 @@ export async function train(
     else if (interrupted) output.notice('stopping the workers …');
     const stoppingMs = interrupted ? graceMs.interrupted : graceMs.finished;
     await cluster?.close(isSaving ? savingMs(stopped) : stoppingMs);
-    for (const line of resumeLines(request, run.path, stopped)) output.notice(line);
+    for (const line of resumeLines(request, run.path, stopped, results)) output.notice(line);
     run.release();
     const shown = displayPath(run.path, terminal.cwd);
     const last = interrupted
@@ -114,7 +121,14 @@ const savingMs = (training: readonly FollowedJob[]) =>
   1000 * Math.max(...training.map(({ job }) => Number(gracePeriodSecondsOf(job))));
 
 /** What each interrupted job has saved, and how to go on from there. */
-function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: readonly FollowedJob[]): string[] {
+function resumeLines(
+  { args = [], jobs }: TrainRequest,
+  run: string,
+  training: readonly FollowedJob[],
+  results: readonly JobResult[],
+): string[] {
+  const succeeded = results.flatMap(({ state }) => (state.phase === 'Succeeded' ? state.name : []));
+  const omission = succeeded.length === 0 ? '' : `, and leave out what has succeeded: ${succeeded.join(', ')}`;
   return training.flatMap((followed) => {
     const { metadata } = followed.job;
     // Progress is polled, so a job may have saved steps that were never seen.
@@ -123,7 +137,7 @@ function resumeLines({ args = [], jobs }: TrainRequest, run: string, training: r
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
     const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
     // --set would apply to every job.
-    const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}`;
+    const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}${omission}`;
     return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];
   });
 }
@@ -150,7 +164,9 @@ async function trainOn(
   const startedMs = terminal.now();
   const finish = (followed: FollowedJob) => {
     const ranks = readReports(cluster.directory, followed.job.metadata.uid);
-    const result = resultOf(followed, (terminal.now() - startedMs) / 1000, ranks);
+    const met = conditionOf(followed.job.status ?? {}, 'DependenciesMet');
+    const sinceMs = met?.status === 'True' ? Date.parse(met.lastTransitionTime) : startedMs;
+    const result = resultOf(followed, (terminal.now() - sinceMs) / 1000, ranks);
     results.push(result);
     output.finished(result, failureTail(result, cluster.directory));
   };

@@ -7,6 +7,7 @@ import { dryRunAtSize, dryRunJob } from './dry-run.ts';
 import { count } from './format.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
+import { storageWarnings, withStandInModel } from './stages.ts';
 
 /**
  * Builds each job's model, checks its first batch and prints the outcome: valid, invalid, or not checked.
@@ -18,21 +19,23 @@ export async function validate(
   signal: AbortSignal,
 ): Promise<number> {
   let status = 0;
-  for (const job of jobs) {
+  for (const written of jobs) {
+    const { job, note } = withStandInModel(written, jobs);
+    const notes = note === undefined ? [] : [note];
     const lacking = whyUnchecked(job, configuration);
     // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
     const unchecked = lacking ?? tried?.absentModel;
     if (tried?.ok === false && unchecked === undefined) {
-      terminal.writeError(`${tried.problem}\n`);
+      terminal.writeError(`${[tried.problem, ...notes].join('\n  ')}\n`);
       status = 2;
     } else {
       const result = tried?.ok ? tried.report : undefined;
       const missing = missingConfiguration(job, configuration).map(
         (name) => `it was checked without ${name}, which is not in these files`,
       );
-      const but = result ? [...missing, ...result.skipped] : [`its program was not checked: ${unchecked}`];
+      const but = result ? [...notes, ...missing, ...result.skipped] : [`its program was not checked: ${unchecked}`];
       const messages = [[`${job.file}: ${job.name} is valid`, ...but].join('; '), ...(result?.initialWeights ?? [])];
       const data = result?.data ?? [];
       for (const { message, sample } of data)
@@ -42,7 +45,7 @@ export async function validate(
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
-      warnings.push(...clusterWarnings(job));
+      warnings.push(...clusterWarnings(job), ...storageWarnings(written, jobs));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);

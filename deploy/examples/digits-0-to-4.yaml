@@ -1,4 +1,4 @@
-# Run this job first. digits-5-to-9.yaml then starts from its convolution weights.
+# digits-5-to-9.yaml waits for this job, and then starts from its convolution weights.
 apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
 metadata:

@@ -3,6 +3,7 @@ kind: TrainingJob
 metadata:
   name: digits-5-to-9
 spec:
+  dependsOn: [{ name: digits-0-to-4 }]
   workers:
     replicas: 2
     template:

@@ -78,8 +78,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
       .join(' and ');
   const failed = namesOf('Failed');
   if (failed !== '') {
-    const advice = 'fix that failure, and then delete this job and apply it again';
-    return { reason: 'DependencyFailed', message: `the job depends on ${failed}, which failed; ${advice}` };
+    return { reason: 'DependencyFailed', message: `the job depends on ${failed}, which failed` };
   }
   const cycle = dependencyPath(name, name, (other) => awaitedBy(existingJob(observed, other)));
   if (cycle !== undefined) {

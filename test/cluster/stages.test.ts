@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import path from 'node:path';
 import { openRepository } from '../../worker/models/hugging-face/repository.ts';
 
-describe('SFT and then DPO of SmolLM2 on a real cluster @long @linux', () => {
-  it('passes the test that the cluster tier runs with a tiny model', async function () {
+describe('SFT and DPO of SmolLM2 on a real cluster @long @linux', () => {
+  it('run from one kubectl apply, without and with Kueue', async function () {
     this.timeout(7_200_000);
     // The node's network has no internet access, so the model is downloaded first.
     const { names, fetch } = await openRepository('HuggingFaceTB/SmolLM2-135M-Instruct', undefined, process.env);

@@ -1,4 +1,4 @@
-import { lstatSync, readdirSync, readlinkSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, readdirSync, readlinkSync, statSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { finalReport } from '@hayate/crds/worker-config.ts';
@@ -83,6 +83,13 @@ export function runsOf(job: string, directory: string): string[] {
     return links.flatMap((link) => (link === undefined ? [] : [{ run, createdMs: link.mtimeMs }]));
   });
   return found.toSorted((a, b) => b.createdMs - a.createdMs).map(({ run }) => run);
+}
+
+/** Whether the latest job of this name under `directory` has succeeded. Only then does rank 0 leave a final report. */
+export function hasSucceeded(namespace: string, job: string, directory: string): boolean {
+  const workDirectories = runsOf(job, directory).map((run) => join(runDirectory(run).work, namespace, job));
+  const latest = workDirectories.find((each) => existsSync(each));
+  return latest !== undefined && existsSync(join(latest, 'reports/0.json'));
 }
 
 /** False if the job has only evaluated a model in this run, or has failed before its first checkpoint. */

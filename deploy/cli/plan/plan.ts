@@ -5,12 +5,13 @@ import { CommandError } from '../command-error.ts';
 import { dryRunAtSize, dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
+import { storageWarnings, withStandInModel } from '../stages.ts';
 import { clusterWarnings } from '../validate.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
 const volumeAdvice =
   "hayate plan cannot read a cluster's volume. If the earlier job has succeeded there, run hayate export for it, and " +
-  'plan with that folder as the model.';
+  'plan with that folder as the model. If it has not run yet, pass its manifest too.';
 
 /**
  * Prints whether each job fits, how long it takes, and what limits it.
@@ -25,7 +26,9 @@ export async function plan(
   const { worldSize: worldSizes, bandwidth: bitsPerSecond, latency: latencySeconds, stepMs } = command;
   const { gpusPerNode: ranksPerNode, intraNodeBandwidth: localBitsPerSecond } = command;
   const stepSeconds = stepMs === undefined ? undefined : stepMs / 1000;
-  for (const job of command.jobs) {
+  for (const written of command.jobs) {
+    const { job, note } = withStandInModel(written, command.jobs);
+    const notes = note === undefined ? [] : [note];
     const options = {
       kind: 'plan' as const,
       gpu: command.gpu,
@@ -37,9 +40,18 @@ export async function plan(
     const result = await dryRunJob(job, command.configuration, options, signal);
     if (!result.ok) {
       const mayBeOnVolume = result.absentModel?.startsWith('job:') && !isS3Url(checkpoint.directory);
-      throw new CommandError('BadInput', mayBeOnVolume ? `${result.problem}\n${volumeAdvice}` : result.problem);
+      throw new CommandError(
+        'BadInput',
+        [result.problem, ...notes, ...(mayBeOnVolume ? [volumeAdvice] : [])].join('\n'),
+      );
     }
-    const prediction = { ...result.report, warnings: [...result.report.warnings, ...clusterWarnings(job)] };
+    const warnings = [
+      ...notes,
+      ...result.report.warnings,
+      ...clusterWarnings(job),
+      ...storageWarnings(written, command.jobs),
+    ];
+    const prediction = { ...result.report, warnings };
     const keep = checkpointsInPod(checkpoint);
     const { replicas, minReplicas = replicas } = workers;
     const briefly = { ...options, isVerbose: false, scaling: undefined };

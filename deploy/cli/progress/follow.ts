@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { dependencyNames } from '@hayate/crds/depends-on.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
@@ -22,6 +23,8 @@ export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
+  /** A dependency that cannot run on this machine. The operator keeps trying, so the job would wait forever. */
+  strandedBy?: string;
 }
 
 export interface FollowOptions {
@@ -48,9 +51,11 @@ const pollMs = 500;
 
 /** Watches jobs and polls their rank 0 for progress, until all have finished or `signal` aborts. */
 export async function followJobs(options: FollowOptions): Promise<FollowedJob[]> {
-  const followed = options.jobs.map((job) => ({ job, state: initialState(job), gone: false }));
+  const followed = options.jobs.map((job): FollowedJob => ({ job, state: initialState(job), gone: false }));
   const changed = new AbortController();
-  const hasEnded = ({ state, gone }: FollowedJob) => gone || isFinished(state.phase) || options.isUnrecoverable(state);
+  const isAbandoned = ({ state, strandedBy }: FollowedJob) =>
+    strandedBy !== undefined || options.isUnrecoverable(state);
+  const hasEnded = (entry: FollowedJob) => entry.gone || isFinished(entry.state.phase) || isAbandoned(entry);
   const take = (entry: FollowedJob, seen: { state: JobState; events: JobEvent[] }) => {
     entry.state = seen.state;
     for (const event of seen.events) options.output.event(event, seen.state);
@@ -79,6 +84,17 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     await logs.get(entry)?.close(options.signal);
     options.onEnd(entry);
   };
+  /** Ends the jobs that wait for an abandoned one, after that job has been reported. */
+  const strandDependents = ({ state: { name, namespace } }: FollowedJob, reported: Promise<void>) => {
+    for (const other of followed) {
+      if (hasEnded(other) || other.state.namespace !== namespace) continue;
+      if (!dependencyNames(other.job.spec).includes(name)) continue;
+      other.strandedBy = name;
+      const ending = reported.then(() => end(other));
+      draining.push(ending);
+      strandDependents(other, ending);
+    }
+  };
   const onChange = (change: Change<TrainingJob>) => {
     const entry = followed.find(({ job }) => job.metadata.uid === change.object.metadata.uid);
     if (entry === undefined || hasEnded(entry)) return;
@@ -87,6 +103,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     take(entry, observeJob(entry.state, change.object));
     followLog(entry);
     if (hasEnded(entry)) draining.push(end(entry));
+    if (isAbandoned(entry)) strandDependents(entry, draining.at(-1)!);
     if (followed.every(hasEnded)) changed.abort();
   };
   // One watch for each namespace: the user may not be allowed to list jobs in others.

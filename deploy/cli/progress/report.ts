@@ -19,10 +19,15 @@ export interface JobResult {
 }
 
 /** Builds the result of a finished or deleted job. `ranks` are the final reports of its workers. */
-export function resultOf({ job, state, gone }: FollowedJob, seconds: number, ranks: FinalReport[]): JobResult {
+export function resultOf(
+  { job, state, gone, strandedBy }: FollowedJob,
+  seconds: number,
+  ranks: FinalReport[],
+): JobResult {
   const failed = job.status?.conditions?.find((c) => c.type === 'Failed' && c.status === 'True');
   const unrecoverable = unrecoverableFailure(state);
-  const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? '');
+  const stranded = strandedBy && `the job depends on job ${strandedBy}, which failed`;
+  const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? stranded ?? '');
   const ended = isFinished(state.phase) ? state : { ...state, phase: 'Failed' as const };
   return { state: ended, seconds, message, ranks };
 }

@@ -4,6 +4,7 @@ kind: TrainingJob
 metadata:
   name: chat-dpo
 spec:
+  dependsOn: [{ name: chat }] # waits until that job has succeeded
   workers:
     replicas: 2
     template:

@@ -94,6 +94,26 @@ describe('32 GPUs with Kueue', () => {
     assert.deepEqual([statusOf('first').attempt, workloadOf('first')?.metadata.uid], [3, uid]);
   });
 
+  it('give a job no Workload until its dependency has succeeded', async () => {
+    const after = (name: string) => ({ dependsOn: [{ name, status: 'Complete' }] });
+    await enqueue('dpo', 'gpus', 4, {}, after('sft'));
+    await until('a report of the missing job', () => reasonOf('dpo') === 'DependencyNotFound');
+    await enqueue('sft', 'gpus', 2, {}, { cleanup: { ttlSecondsAfterFinished: 0 } });
+    await enqueue('other', 'gpus', 2);
+    await Promise.all([untilRunning('sft'), untilRunning('other')]);
+    assert.deepEqual([workloadOf('dpo'), podsOf('dpo')], [undefined, []]);
+    assert.match(
+      await kubectl('get', 'tj/dpo', '--output=wide'),
+      /dpo +Waiting +0\/4 .*waiting for job sft to succeed/,
+    );
+    await assert.rejects(edit('dpo', { spec: after('other') }), /dependsOn is immutable/);
+
+    await finish('sft');
+    await untilMessage('dpo', /insufficient unused quota/);
+    await finish('other');
+    await untilRunning('dpo');
+  });
+
   it('stop a job at its time limit or when it is deactivated, until it is reactivated', async () => {
     await enqueue('limited', 'gpus', 2, { 'kueue.x-k8s.io/max-exec-time-seconds': '5' });
     await until('the time limit', () => /MaximumExecutionTimeExceeded/.test(admittedOf('limited')?.message ?? ''));

@@ -31,15 +31,21 @@ function useExamples(): void {
 const setFlags = (settings: readonly string[]) =>
   settings.flatMap((each) => ['--set', each.replace(/^\./, 'training.parameters.')]);
 
-/** Runs a manifest, and returns its first and last validation. A setting that starts with a dot is a parameter. */
-async function run(manifest: string, ...settings: string[]) {
-  const { stdout } = await hayate('run', manifest, '--json', ...setFlags(settings));
+/**
+ * Runs manifests, and returns the first and last validation of the last job. A setting that starts with a dot is a
+ * parameter.
+ */
+async function run(manifests: string | string[], ...settings: string[]) {
+  const { stdout } = await hayate('run', ...[manifests].flat(), '--json', ...setFlags(settings));
   const events = stdout
     .trimEnd()
     .split('\n')
     .map((line) => JSON.parse(line));
-  const validations = events.filter(({ event }) => event === 'validation').map(({ metrics }) => metrics);
-  return { first: validations[0], last: validations.at(-1), finished: events.at(-1) };
+  const finished = events.at(-1);
+  const validations = events
+    .filter(({ event, job }) => event === 'validation' && job === finished.job)
+    .map(({ metrics }) => metrics);
+  return { first: validations[0], last: validations.at(-1), finished };
 }
 
 /** The files of the first stage, with the times of their last change. */
@@ -63,6 +69,13 @@ describe('stages of a tiny model @e2e', function () {
   afterEach(() => hub.close());
   const short = ['training.epochs=null', 'training.steps=2', 'workers.replicas=1'];
   const evaluation = [...short, 'training.steps=0', '.lora=null'];
+
+  it('are validated and planned together before the first has run', async () => {
+    const files = ['chat-dpo.yaml', 'chat.yaml', ...setFlags(['workers.replicas=1'])];
+    const note = 'HuggingFaceTB/SmolLM2-135M-Instruct stands in for job:chat';
+    assert.match((await hayate('validate', ...files)).stdout, new RegExp(`chat-dpo is valid; ${note}`));
+    assert.match((await hayate('plan', ...files)).stdout, new RegExp(`chat-dpo[^]*warning +${note}`));
+  });
 
   it('continue an adapter with DPO, and evaluate it, without changing the first job @long', async () => {
     const { stdout: unchecked } = await hayate('validate', 'chat-dpo.yaml');
@@ -152,8 +165,7 @@ describe('SFT and then DPO of SmolLM2 @long', function () {
   useExamples();
 
   it('starts at ln 2, and has the reward margin of its adapter in bfloat16', async () => {
-    await run('chat.yaml');
-    const { first, last } = await run('chat-dpo.yaml');
+    const { first, last } = await run(['chat.yaml', 'chat-dpo.yaml']);
     await hayate('export', 'chat-dpo', '--merge');
     const models = path.join(directory, checkpoints, 'models/default');
     const request = {

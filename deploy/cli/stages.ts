@@ -1,0 +1,131 @@
+/** What the CLI checks and assumes when the jobs of its manifests depend on each other. */
+import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { CommandError } from './command-error.ts';
+import type { Manifest, ManifestProblem } from './manifest.ts';
+
+const find = (jobs: readonly Manifest[], namespace: string, name: string) =>
+  jobs.find((job) => job.namespace === namespace && job.name === name);
+
+/** The other jobs among `jobs` that a parameter of `job` names as `job:NAME`. */
+function earlierStages(job: Manifest, jobs: readonly Manifest[]): { parameter: string; earlier: Manifest }[] {
+  return Object.entries(job.object.spec.training.parameters ?? {}).flatMap(([parameter, value]) => {
+    const earlier = jobs.find(({ namespace, name }) => namespace === job.namespace && value === `job:${name}`);
+    return earlier === undefined || earlier === job ? [] : [{ parameter, earlier }];
+  });
+}
+
+/**
+ * Finds cycles, and jobs that do not wait for the job whose model they start from. Such a job would fail, or would
+ * start from the model of an older job of that name.
+ */
+export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
+  return jobs.flatMap((job) => {
+    const dependenciesOf = (name: string) => dependencyNames(find(jobs, job.namespace, name)?.object.spec);
+    const problem = (message: string) => ({ file: job.file, message: `${job.name}: ${message}` });
+    const cycle = dependencyPath(job.name, job.name, dependenciesOf);
+    if (cycle !== undefined)
+      return [problem(`spec.dependsOn forms a cycle: ${cycle.join(' → ')}; remove one of these dependencies`)];
+    // A job with generateName cannot be found by its name, so the search starts from the job's own list.
+    const awaits = (other: string) =>
+      dependencyNames(job.object.spec).some((name) => name === other || dependencyPath(name, other, dependenciesOf));
+    return earlierStages(job, jobs)
+      .filter(({ earlier }) => !awaits(earlier.name))
+      .map(({ parameter, earlier: { name } }) =>
+        problem(
+          `training.parameters.${parameter} is job:${name}, but both jobs would start at once; add { name: ${name} } to spec.dependsOn`,
+        ),
+      );
+  });
+}
+
+/**
+ * Moves each job behind its dependencies, so that it is not created first and reports them as missing.
+ * @param jobs without {@link orderProblems}
+ */
+export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
+  const ordered = new Set<Manifest>();
+  const add = (job: Manifest | undefined) => {
+    if (job === undefined || ordered.has(job)) return;
+    for (const name of dependencyNames(job.object.spec)) add(find(jobs, job.namespace, name));
+    ordered.add(job);
+  };
+  for (const job of jobs) add(job);
+  return [...ordered];
+}
+
+/** Warns if a stage would look for an earlier one in other storage, which it notices only after its wait. */
+export function storageWarnings(job: Manifest, jobs: readonly Manifest[]): string[] {
+  const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
+  return earlierStages(job, jobs).flatMap(({ earlier }) =>
+    (['directory', 'volumeClaimName'] as const)
+      .filter((field) => checkpointOf(job)[field] !== checkpointOf(earlier)[field])
+      .map((field) => `job:${earlier.name} may not be found, because that job has another checkpoint.${field}`),
+  );
+}
+
+/** The built-in programs that accept each other's models and parameters. */
+const languageModelPrograms = ['causal-lm', 'dpo'];
+/** The parameters that shape the model and the tokenizer of a stage's export. */
+const modelParameters = ['revision', 'config', 'chatTemplate', 'addedTokens'];
+
+/**
+ * Makes a stage ready for a dry run before the earlier stage among `jobs` has run. `model: job:NAME` is replaced with
+ * the model that the earlier stage starts from, which has the same architecture, tokenizer and adapter sizes.
+ * @param jobs without {@link orderProblems}
+ * @returns `note` tells the user about the replacement, and is undefined if `job` is unchanged
+ */
+export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): { job: Manifest; note?: string } {
+  const { earlier } = earlierStages(job, jobs).find(({ parameter }) => parameter === 'model') ?? {};
+  if (earlier === undefined || !haveCompatiblePrograms(job, earlier)) return { job };
+  const { spec } = job.object;
+  const own = spec.training.parameters;
+  const first = withStandInModel(earlier, jobs).job.object.spec.training.parameters ?? {};
+  const continuesAdapter = Boolean(own['lora'] && first['lora']);
+  const inherited = [...modelParameters, ...(continuesAdapter ? ['quantization'] : [])].filter((name) => name in first);
+  const parameters = {
+    ...Object.fromEntries(inherited.map((name) => [name, first[name]])),
+    ...own,
+    ...(continuesAdapter && { lora: { ...(first['lora'] as object), ...(own['lora'] as object) } }),
+    model: first['model'],
+  };
+  const object = { ...job.object, spec: { ...spec, training: { ...spec.training, parameters } } };
+  const note = `${String(first['model'])} stands in for job:${earlier.name}, which has yet to run`;
+  return { job: { ...job, object }, note };
+}
+
+function haveCompatiblePrograms(...jobs: [Manifest, Manifest]): boolean {
+  const programs = jobs.map(({ object }) => object.spec.training.program.builtin);
+  const isSame = programs[0] !== undefined && programs[0] === programs[1];
+  return isSame || programs.every((program) => languageModelPrograms.includes(program ?? ''));
+}
+
+/**
+ * Each local run starts with an empty cluster, so a dependency that is not among `jobs` would never appear. This
+ * removes such dependencies from the jobs, provided that they have succeeded in an earlier run.
+ * @throws CommandError that lists the dependencies that have not
+ */
+export function withoutEarlierRuns(
+  jobs: readonly Manifest[],
+  hasSucceeded: (namespace: string, name: string) => boolean,
+): { jobs: Manifest[]; notices: string[] } {
+  const isAbsent = (job: Manifest, name: string) => find(jobs, job.namespace, name) === undefined;
+  const absent = jobs.flatMap((job) =>
+    dependencyNames(job.object.spec).flatMap((name) => (isAbsent(job, name) ? [{ job, name }] : [])),
+  );
+  const problems = absent
+    .filter(({ job, name }) => !hasSucceeded(job.namespace, name))
+    .map(
+      ({ job, name }) =>
+        `${job.file}: ${job.name} depends on job ${name}, which is not in these files, and has not succeeded in its latest local run; pass its file too, or add --set dependsOn=null if it ran elsewhere`,
+    );
+  if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
+  return {
+    jobs: jobs.map((job) => {
+      const { spec } = job.object;
+      const dependsOn = spec.dependsOn?.filter(({ name }) => !isAbsent(job, name));
+      return dependsOn === undefined ? job : { ...job, object: { ...job.object, spec: { ...spec, dependsOn } } };
+    }),
+    notices: absent.map(({ job, name }) => `${job.name}: job ${name} has succeeded in an earlier run`),
+  };
+}
