@@ -28,7 +28,7 @@ import { describeApiError } from './preflight.ts';
 import type { Log, Problems } from './problems.ts';
 import { type ControllerParts, trainingJobController } from './trainingjob/controller.ts';
 import type { PlanSettings } from './trainingjob/decision.ts';
-import { wakeDependencies } from './trainingjob/dependencies.ts';
+import { affectedByDependency } from './trainingjob/dependencies.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
 import { lossOfNode } from './trainingjob/failure/lost-nodes.ts';
@@ -144,7 +144,9 @@ export function jobController(options: ControllerOptions): Controller {
   services.onChange(addOwner);
   policies.onChange(addOwner);
   wakeWaitingJobs(jobs, pods, runner.queue);
-  wakeDependencies(jobs, runner.queue);
+  jobs.onChange((change) => {
+    for (const key of affectedByDependency(change, jobs.store)) runner.queue.add(key);
+  });
   let cancelResync = () => {};
   let isClosed = false;
   const resync = () => {

@@ -70,6 +70,7 @@ const inConfigMap = (configMap: Fields, module = 'train.ts'): Fields =>
 export const validSamples: readonly Sample[] = [
   { what: 'a minimal manifest', manifest: minimal },
   { what: 'every field set', manifest: spec(allFields) },
+  { what: 'dependencies', manifest: spec({ dependsOn: [{ name: 'a' }, { name: 'b', status: 'Complete' }] }) },
   { what: 'gRPC between CPUs', manifest: spec({ communication: { transport: 'GRPC' } }) },
   { what: 'BFloat16 without a GPU', manifest: spec({ training: { precision: 'BFloat16' } }) },
   { what: 'Float32 without a GPU', manifest: spec({ training: { precision: 'Float32' } }) },
@@ -179,6 +180,11 @@ export const invalidSamples: readonly Sample[] = [
     what: 'a minimum above replicas',
     manifest: spec({ workers: { minReplicas: 3 } }),
     field: 'spec.workers.minReplicas',
+  },
+  {
+    what: 'a dependency in another namespace',
+    manifest: spec({ dependsOn: [{ name: 'n/a' }] }),
+    field: 'spec.dependsOn[0].name',
   },
   { what: 'no worker', manifest: spec({ workers: { replicas: 0 } }), field: 'spec.workers.replicas' },
   {

@@ -2,7 +2,13 @@ import assert from 'node:assert/strict';
 import { readManifests } from './manifest.ts';
 import { orderProblems, storageWarnings, withoutEarlierRuns, withStandInModel } from './stages.ts';
 
-function stage(name: string, dependencies: string[], parameters = {}, { builtin = 'causal-lm', ...spec } = {} as Spec) {
+function stage(
+  name: string,
+  dependencies: string[],
+  parameters = {},
+  more: { builtin?: string; checkpoint?: object } = {},
+) {
+  const { builtin = 'causal-lm', ...spec } = more;
   const training = { program: { builtin }, parameters, globalBatchSize: 1, steps: 1 };
   const dependsOn = dependencies.map((each) => ({ name: each }));
   const text = JSON.stringify({
@@ -13,8 +19,6 @@ function stage(name: string, dependencies: string[], parameters = {}, { builtin 
   });
   return readManifests([{ path: `${name}.yaml`, text }], () => true).jobs[0]!;
 }
-
-type Spec = { builtin?: string; checkpoint?: object };
 
 const problemsOf = (...jobs: ReturnType<typeof stage>[]) => orderProblems(jobs).map(({ message }) => message);
 

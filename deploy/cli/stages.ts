@@ -117,7 +117,7 @@ export function withoutEarlierRuns(
     .filter(({ job, name }) => !hasSucceeded(job.namespace, name))
     .map(
       ({ job, name }) =>
-        `${job.file}: ${job.name} depends on job ${name}, which is not in these files, and has not succeeded in its latest local run; pass its file too, or add --set dependsOn=null if it ran elsewhere`,
+        `${job.file}: ${job.name} depends on job ${name}, which is not in these files, and did not succeed in an earlier run; pass its file too, or add --set dependsOn=null if it ran elsewhere`,
     );
   if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
   return {

@@ -4,8 +4,7 @@ import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { keyOf } from '../kube/object.ts';
-import type { KeyedQueue } from '../kube/queue.ts';
-import type { Reflector } from '../kube/reflector.ts';
+import type { Cache, Change } from '../kube/store.ts';
 import { accepted, conditionOf, isFinished, isTrue, normal, warning } from './conditions.ts';
 import type { Plan } from './decision.ts';
 import type { Job } from './desired/labels.ts';
@@ -107,21 +106,19 @@ export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
 }
 
 /**
- * Requeues both sides of a dependency when one changes: the jobs that wait for a job, and the jobs that it depends on,
- * whose TTL it may have deferred.
+ * The keys of the jobs that a change of a job affects: those that wait for it, and those that it depends on, whose TTL
+ * it may have deferred.
  */
-export function wakeDependencies(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
+export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<StoredJob>): string[] {
   const factsOf = (job: StoredJob) => {
     const status = statusOf(job);
     const verdict = conditionOf(status, 'DependenciesMet');
     return [job.metadata.deletionTimestamp, isFinished(status), verdict, status.succeededDependencies];
   };
-  jobs.onChange((change) => {
-    if (change.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
-    const { metadata, spec } = change.object;
-    for (const dependent of dependentsOf(change.object, jobs.store.list())) queue.add(keyOf(dependent));
-    for (const name of dependencyNames(spec)) queue.add(`${metadata.namespace}/${name}`);
-  });
+  if (change.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return [];
+  const { metadata, spec } = change.object;
+  const dependencies = dependencyNames(spec).map((name) => `${metadata.namespace}/${name}`);
+  return [...dependentsOf(change.object, jobs.list()).map(keyOf), ...dependencies];
 }
 
 /** The jobs that wait for `job`. */
