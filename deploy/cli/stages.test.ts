@@ -44,9 +44,9 @@ describe('the order of jobs in manifests', () => {
 
   it('gets a warning if a stage has other storage than the earlier one', () => {
     const second = stage('b', ['a'], { model: 'job:a' });
-    assert.deepEqual(storageWarnings(second, [stage('a', []), second]), []);
-    assert.deepEqual(storageWarnings(second, [stage('a', [], {}, { checkpoint: { directory: 's3://bucket/a' } })]), [
-      'job:a may not be found, because that job has another checkpoint.directory',
+    assert.deepEqual(storageWarnings([stage('a', []), second]), []);
+    assert.deepEqual(storageWarnings([stage('a', [], {}, { checkpoint: { directory: 's3://bucket/a' } }), second]), [
+      'b.yaml: warning: b may not find job:a; give both jobs the same checkpoint.directory',
     ]);
   });
 });

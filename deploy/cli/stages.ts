@@ -55,12 +55,16 @@ export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
 }
 
 /** Warns if a stage would look for an earlier one in other storage, which it notices only after its wait. */
-export function storageWarnings(job: Manifest, jobs: readonly Manifest[]): string[] {
+export function storageWarnings(jobs: readonly Manifest[]): string[] {
   const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
-  return earlierStages(job, jobs).flatMap(({ earlier }) =>
+  const stages = jobs.flatMap((job) => earlierStages(job, jobs).map(({ earlier }) => ({ job, earlier })));
+  return stages.flatMap(({ job, earlier }) =>
     (['directory', 'volumeClaimName'] as const)
       .filter((field) => checkpointOf(job)[field] !== checkpointOf(earlier)[field])
-      .map((field) => `job:${earlier.name} may not be found, because that job has another checkpoint.${field}`),
+      .map(
+        (field) =>
+          `${job.file}: warning: ${job.name} may not find job:${earlier.name}; give both jobs the same checkpoint.${field}`,
+      ),
   );
 }
 

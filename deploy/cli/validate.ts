@@ -7,7 +7,7 @@ import { dryRunAtSize, dryRunJob } from './dry-run.ts';
 import { count } from './format.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
-import { storageWarnings, withStandInModel } from './stages.ts';
+import { withStandInModel } from './stages.ts';
 
 /**
  * Builds each job's model, checks its first batch and prints the outcome: valid, invalid, or not checked.
@@ -45,7 +45,7 @@ export async function validate(
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
-      warnings.push(...clusterWarnings(job), ...storageWarnings(written, jobs));
+      warnings.push(...clusterWarnings(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);
       messages.push(...warnings.map((warning) => `warning: ${warning}`));
       terminal.write(`${messages.join('\n  ')}\n`);

@@ -5,7 +5,7 @@ import { CommandError } from '../command-error.ts';
 import { dryRunAtSize, dryRunJob } from '../dry-run.ts';
 import type { Manifests } from '../manifest.ts';
 import type { Terminal } from '../output.ts';
-import { storageWarnings, withStandInModel } from '../stages.ts';
+import { withStandInModel } from '../stages.ts';
 import { clusterWarnings } from '../validate.ts';
 import { checkpointsInPod, predictionEvent, predictionLines } from './report.ts';
 
@@ -45,12 +45,7 @@ export async function plan(
         [result.problem, ...notes, ...(mayBeOnVolume ? [volumeAdvice] : [])].join('\n'),
       );
     }
-    const warnings = [
-      ...notes,
-      ...result.report.warnings,
-      ...clusterWarnings(job),
-      ...storageWarnings(written, command.jobs),
-    ];
+    const warnings = [...notes, ...result.report.warnings, ...clusterWarnings(job)];
     const prediction = { ...result.report, warnings };
     const keep = checkpointsInPod(checkpoint);
     const { replicas, minReplicas = replicas } = workers;
