@@ -80,10 +80,7 @@ describe('A second stage on a real cluster', function () {
 
   it('waits for the first job and starts from its model, although only rank 0 mounts the volume', () => runStages());
 
-  // The cluster tier leaves this to the scheduling tests, which check the same with Kueue and fake nodes.
-  if (published === undefined) return;
-
-  it('does so in a Kueue queue with quota for one stage', async () => {
+  it('does so in a Kueue queue with quota for one stage @slow', async () => {
     await using stack = new AsyncDisposableStack();
     await installKueue();
     stack.adopt(await spawnKueue(), stop);
