@@ -52,7 +52,7 @@ async function runStages(queueName?: string): Promise<void> {
 
   await jobUntil('chat', ({ workers }) => (workers?.created ?? 0) > 0);
   await jobUntil('chat-dpo', (status) => conditionOf(status, 'Running')?.reason === 'DependencyPending');
-  const kinds = queueName === undefined ? 'pods,services' : 'pods,services,workloads';
+  const kinds = queueName === undefined ? 'pods,services' : 'pods,services,workloads.kueue.x-k8s.io';
   const objects = await kubectl('get', kinds, '--output=name');
   assert.match(objects, /pod\/chat-w0-a1/);
   assert.doesNotMatch(objects, /chat-dpo/);
