@@ -36,7 +36,7 @@ describe('the model of an earlier job', () => {
   it('is found once the job has finished', async () => {
     startJob('a', 1);
     write('a/1/step-5.safetensors', {});
-    await assertRefused(find(), /^job sft has not finished: .* Apply this job once it has succeeded$/);
+    await assertRefused(find(), /^job sft has not finished: .* add \{ name: sft \} to spec.dependsOn$/);
     finishJob('a');
     assert.deepEqual(await find(), { location });
   });

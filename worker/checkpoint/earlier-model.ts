@@ -47,7 +47,9 @@ export async function finishedModel(
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
-  if (latest === undefined) return { kind: 'missing', problem: missingJobMessage(directory, { ...job, name }) };
+  const howToWait = `To wait for it, add { name: ${name} } to spec.dependsOn`;
+  if (latest === undefined)
+    return { kind: 'missing', problem: `${missingJobMessage(directory, { ...job, name })}. ${howToWait}` };
   const place = { directory, jobUid: latest.uid };
   const reports = await Array.fromAsync(await listAttempts(place, storage), (attempt) =>
     readFinalReport(attemptDirectory({ ...place, attempt }), storage),
@@ -62,7 +64,7 @@ export async function finishedModel(
   const alternative = hasOlderModel ? `, or name ${location} for the model of an older job of that name` : '';
   return {
     kind: 'missing',
-    problem: `job ${name} has not finished: it is still running, or has failed. Apply this job once it has succeeded${alternative}`,
+    problem: `job ${name} has not finished: it is still running, or has failed. ${howToWait}${alternative}`,
   };
 }
 
