@@ -134,7 +134,8 @@ describe('a LoRA job and its base model', function () {
     await complete(rig, { ...job, steps: 1 });
     const file = at('base/model.safetensors');
     const content = readFileSync(file);
-    writeFileSync(file, content.with(-4, content.at(-4)! ^ 1));
+    const lastValueAt = content.length - 4;
+    writeFileSync(file, content.with(lastValueAt, content[lastValueAt]! ^ 1));
     const { workers } = await complete(rig, { ...job, steps: 2, attempt: 2 });
     assert.match(outputs(workers), /the export copies are in \S+base, but its file model\.safetensors has changed/);
 

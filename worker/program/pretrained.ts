@@ -203,8 +203,8 @@ export function initialWeightsSource<P>(
 }
 
 /** Describes a model whose weights are random or come from `initialWeights`, and not from its source. */
-export function withNewWeights({ weights, carried: _, ...info }: PretrainedInfo): PretrainedInfo {
-  return { ...info, weights: weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
+export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
+  return { ...info, carried: undefined, weights: info.weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
 /** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */

@@ -143,7 +143,7 @@ export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: P
     ...adapterConfig,
     rank_pattern: { ...own.rank_pattern, ...patterns.rank_pattern },
     alpha_pattern: { ...own.alpha_pattern, ...patterns.alpha_pattern },
-    target_modules: [...own.target_modules!, ...adapted.map(nameInEveryVersion)],
+    target_modules: [...names.parse(own.target_modules), ...adapted.map(nameInEveryVersion)],
     modules_to_save: [...(own.modules_to_save ?? []), ...saved],
   };
 }
