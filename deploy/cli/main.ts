@@ -18,7 +18,7 @@ import {
 } from './manifest.ts';
 import type { Terminal } from './output.ts';
 import type { Override } from './overrides.ts';
-import { inDependencyOrder, orderProblems, storageWarnings } from './stages.ts';
+import { adapterProblems, inDependencyOrder, orderProblems, storageWarnings } from './stages.ts';
 import type { TrainRequest } from './train.ts';
 
 const interruptedStatus = 130;
@@ -98,6 +98,7 @@ function readJobs(
 ): Manifests | undefined {
   const { problems, ...read } = readManifests(files.map(readFile), exists, set);
   problems.push(...orderProblems(read.jobs));
+  if (problems.length === 0) problems.push(...adapterProblems(read.jobs));
   if (problems.length === 0) {
     for (const warning of storageWarnings(read.jobs)) terminal.writeError(`${warning}\n`);
     return { ...read, jobs: inDependencyOrder(read.jobs) };

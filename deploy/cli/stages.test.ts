@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { readManifests } from './manifest.ts';
-import { orderProblems, storageWarnings, withoutEarlierRuns, withStandInModel } from './stages.ts';
+import { adapterProblems, orderProblems, storageWarnings, withoutEarlierRuns, withStandInModel } from './stages.ts';
 
 function stage(
   name: string,
@@ -62,6 +62,15 @@ describe('the stand-in for job:NAME', () => {
     const third = stage('c', ['b'], { model: 'job:b', lora: { dropout: 0.1 }, beta: 1 }, { builtin: 'dpo' });
     const expected = { ...model, lora: { rank: 64, dropout: 0.1 }, quantization: 'nf4', beta: 1 };
     assert.deepEqual(parametersOf(first, second, third), expected);
+  });
+
+  it('does not hide that a stage contradicts the adapter that it continues', () => {
+    const second = stage('b', ['a'], { model: 'job:a', lora: { rank: 64, alpha: 2 } });
+    const third = stage('c', ['b'], { model: 'job:b', lora: { rank: 16 } });
+    assert.deepEqual(
+      adapterProblems([first, second, third]).map(({ message }) => message),
+      ['c: lora.rank contradicts the adapter of job b, which has 64; omit it to continue the adapter'],
+    );
   });
 
   it('has no adapter for a stage that merges it', () => {

@@ -40,6 +40,27 @@ export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
+ * Finds stages that continue an adapter with another rank or alpha than an earlier manifest states. Such a stage would
+ * fail only after the earlier stage has trained.
+ * @param jobs without {@link orderProblems}
+ */
+export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
+  const loraOf = ({ object }: Manifest) => Object(object.spec.training.parameters?.['lora']) as Record<string, unknown>;
+  return jobs.flatMap((job) => {
+    const earlier = stageOfModel(job, jobs);
+    if (earlier === undefined) return [];
+    const own = loraOf(job);
+    const continued = loraOf(withStandInModel(earlier, jobs).job);
+    return ['rank', 'alpha']
+      .filter((setting) => setting in own && setting in continued && own[setting] !== continued[setting])
+      .map((setting) => ({
+        file: job.file,
+        message: `${job.name}: lora.${setting} contradicts the adapter of job ${earlier.name}, which has ${String(continued[setting])}; omit it to continue the adapter`,
+      }));
+  });
+}
+
+/**
  * Moves each job behind its dependencies, so that it is not created first and reports them as missing.
  * @param jobs without {@link orderProblems}
  */
@@ -73,15 +94,22 @@ const languageModelPrograms = ['causal-lm', 'dpo'];
 /** The parameters that shape the model and the tokenizer of a stage's export. */
 const modelParameters = ['revision', 'config', 'chatTemplate', 'addedTokens'];
 
+interface StandIn {
+  job: Manifest;
+  /** Tells the user about the replacement. Undefined if `job` is unchanged. */
+  note?: string;
+  /** Whether the earlier stage exports a whole model, even if the model that stands in for it is an adapter. */
+  isWholeModel?: boolean;
+}
+
 /**
  * Makes a stage ready for a dry run before the earlier stage among `jobs` has run. `model: job:NAME` is replaced with
  * the model that the earlier stage starts from, which has the same architecture, tokenizer and adapter sizes.
  * @param jobs without {@link orderProblems}
- * @returns `note` tells the user about the replacement, and is undefined if `job` is unchanged
  */
-export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): { job: Manifest; note?: string } {
-  const { earlier } = earlierStages(job, jobs).find(({ parameter }) => parameter === 'model') ?? {};
-  if (earlier === undefined || !haveCompatiblePrograms(job, earlier)) return { job };
+export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): StandIn {
+  const earlier = stageOfModel(job, jobs);
+  if (earlier === undefined) return { job };
   const { spec } = job.object;
   const own = spec.training.parameters;
   const first = withStandInModel(earlier, jobs).job.object.spec.training.parameters ?? {};
@@ -94,8 +122,14 @@ export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): { jo
     model: first['model'],
   };
   const object = { ...job.object, spec: { ...spec, training: { ...spec.training, parameters } } };
-  const note = `${String(first['model'])} stands in for job:${earlier.name}, which has yet to run`;
-  return { job: { ...job, object }, note };
+  const note = `${String(first['model'])} stands in for job:${earlier.name}, which runs first`;
+  return { job: { ...job, object }, note, isWholeModel: !first['lora'] };
+}
+
+/** The job among `jobs` whose result is the `model` of `job`, if their parameters have the same meaning. */
+function stageOfModel(job: Manifest, jobs: readonly Manifest[]): Manifest | undefined {
+  const { earlier } = earlierStages(job, jobs).find(({ parameter }) => parameter === 'model') ?? {};
+  return earlier !== undefined && haveCompatiblePrograms(job, earlier) ? earlier : undefined;
 }
 
 function haveCompatiblePrograms(...jobs: [Manifest, Manifest]): boolean {

@@ -20,13 +20,15 @@ export async function validate(
 ): Promise<number> {
   let status = 0;
   for (const written of jobs) {
-    const { job, note } = withStandInModel(written, jobs);
+    const { job, note, isWholeModel } = withStandInModel(written, jobs);
     const notes = note === undefined ? [] : [note];
     const lacking = whyUnchecked(job, configuration);
     // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
-    const unchecked = lacking ?? tried?.absentModel;
+    const isAboutMergedAdapter = isWholeModel && tried?.ok === false && /contradicts the adapter/.test(tried.problem);
+    const unlikeStandIn = isAboutMergedAdapter ? 'the earlier stage has yet to merge its adapter' : undefined;
+    const unchecked = lacking ?? tried?.absentModel ?? unlikeStandIn;
     if (tried?.ok === false && unchecked === undefined) {
       terminal.writeError(`${[tried.problem, ...notes].join('\n  ')}\n`);
       status = 2;

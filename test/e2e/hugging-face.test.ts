@@ -55,7 +55,7 @@ describe('the SmolLM2 example', function () {
       (await hayate('validate', 'smollm2.yaml')).stdout,
       /⟦kube.*warning: training data: \d+ of 65 rows were cut/s,
     );
-    assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json']);
+    assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json', 'model.safetensors.index.json']);
     assert.ok(
       hub.ranges.every(({ bytes }) => bytes < 4096),
       'validate reads only the headers of the weights',

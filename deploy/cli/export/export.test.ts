@@ -114,6 +114,12 @@ describe('hayate export', () => {
       ]);
     });
 
+    it('fails for a job without a checkpoint, although another job of its run has one', async () => {
+      symlinkSync('../.uid/uid-failed', join(root, '.hayate/work/default/failed'));
+      const exporting = exportModels({ ...request, source: 'failed' }, terminal, {});
+      await assert.rejects(exporting, /job failed in \S+ has no checkpoint$/);
+    });
+
     it('overwrites and removes nothing without --overwrite', async () => {
       const names = ['model.safetensors', 'program.ts', 'weights-0123456789ab.bin'];
       for (const name of names) put(`vgg/${name}`);

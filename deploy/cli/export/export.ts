@@ -157,10 +157,10 @@ async function* checkpointsOf(
     for await (const found of fromCluster(request, step, terminal, env)) yield { job: source, ...found };
     return;
   }
-  const found = isS3Url(source) ? await findInS3(source, step, namespace) : findCheckpoints(localPath ?? source, step);
-  for (const { job, files } of found) {
-    if (!isNamed || job === source) yield { job, ...(await inStorage(job, files, step)) };
-  }
+  const found = isS3Url(source)
+    ? await findInS3(source, step, namespace)
+    : findCheckpoints(localPath ?? source, step, isNamed ? source : undefined);
+  for (const { job, files } of found) yield { job, ...(await inStorage(job, files, step)) };
 }
 
 /** The newest local run in which the job saved a checkpoint, or else its newest run. Warns if it skips one. */

@@ -20,13 +20,14 @@ export interface FoundCheckpoint {
 /**
  * Finds the selected checkpoint of each job. `source` is a run directory (of `hayate run` or `hayate up`), a checkpoint
  * directory or a checkpoint file.
+ * @param onlyJob one of the jobs of a run directory
  * @throws CommandError if none matches
  */
-export function findCheckpoints(source: string, selector: CheckpointSelector): FoundCheckpoint[] {
+export function findCheckpoints(source: string, selector: CheckpointSelector, onlyJob?: string): FoundCheckpoint[] {
   const stats = statSync(source, { throwIfNoEntry: false });
   if (stats === undefined) throw new CommandError('BadInput', `no such file or directory: ${source}`);
   if (stats.isFile()) return [{ job: basename(source, '.safetensors'), files: [source] }];
-  const jobs = jobsOf(source);
+  const jobs = jobsOf(source).filter(({ job }) => job === (onlyJob ?? job));
   const all =
     jobs.length > 0 ? jobs : [{ job: basename(source), url: undefined, checkpoints: checkpointsBelow(source) }];
   const found = all.flatMap(({ job, url, checkpoints }) => {
@@ -37,13 +38,10 @@ export function findCheckpoints(source: string, selector: CheckpointSelector): F
     return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
   });
   if (found.length > 0) return found;
+  const existing = all.flatMap(({ checkpoints }) => checkpoints);
+  if (onlyJob !== undefined) throw noCheckpoint(`job ${onlyJob} in ${source}`, existing, selector);
   const advice = "specify a job's name, a run directory, a checkpoint directory or a checkpoint file";
-  throw noCheckpoint(
-    source,
-    all.flatMap(({ checkpoints }) => checkpoints),
-    selector,
-    advice,
-  );
+  throw noCheckpoint(source, existing, selector, advice);
 }
 
 /**

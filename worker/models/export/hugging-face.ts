@@ -30,7 +30,7 @@ import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
 import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
 import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
-import { textConfig } from '../hugging-face/multimodal.ts';
+import { parameterOfSavedKey, textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
 import { type DownloadProgress, maxBytesOf } from '../hugging-face/repository.ts';
 import { copiesTensors, stateDictEntries } from '../hugging-face/state-dict.ts';
@@ -152,7 +152,8 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   const keyInAdapter = peftKeys(weights);
   const entries: ModelTensor[] = [];
   for (const mapping of weights.filter((each) => each.role !== 'backbone' || origin(each) !== 'base')) {
-    const parameters = mapping.adapterKeys ?? mapping.keys;
+    // A checkpoint of 0.5 has no adapterKeys for frozen weights.
+    const parameters = mapping.adapterKeys ?? mapping.keys.map(parameterOfSavedKey);
     const keys = mapping.role === 'adapter' ? parameters : parameters.map(keyInAdapter);
     const stored = tensors.get(mapping.name)!;
     entries.push(...(await toStateDict({ ...mapping, keys }, stored)));

@@ -149,6 +149,18 @@ describe('the tensors of a model, from its files to its export @integration', fu
     assert.deepEqual((await merged(folder))[norm], filled([8], 3));
   });
 
+  it('names a shard that is missing', async () => {
+    const folder = newFolder();
+    mkdirSync(folder);
+    cpSync(fixture('qwen2/config.json'), join(folder, 'config.json'));
+    const index = { weight_map: { [norm]: 'a.safetensors' } };
+    writeFileSync(join(folder, 'model.safetensors.index.json'), JSON.stringify(index));
+    await assert.rejects(
+      merged(folder),
+      /a\.safetensors is missing, although model\.safetensors\.index\.json names it/,
+    );
+  });
+
   describe('with a tied head', () => {
     const untiedAt = (at: number) =>
       changed('qwen3', (all) => {

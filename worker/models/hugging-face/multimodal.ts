@@ -20,6 +20,10 @@ export const textBackbone = 'model.language_model';
 const llavaKey = (name: string) =>
   name.replace(/^model\.language_model\./, 'language_model.model.').replace(/^lm_head\./, 'language_model.lm_head.');
 
+/** The inverse of `savedKey`, for any multimodal model. */
+export const parameterOfSavedKey = (key: string) =>
+  key.replace(/^language_model\.model\./, 'model.language_model.').replace(/^language_model\.lm_head\./, 'lm_head.');
+
 /** By `model_type`. */
 export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({

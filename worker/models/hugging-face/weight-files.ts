@@ -56,8 +56,13 @@ async function shardsOf(repository: Repository, kind: WeightsKind): Promise<stri
   if (!file.endsWith('.json')) return [file];
   const [path] = (await repository.fetch([file])) as [string];
   const shards = shardNamesOf(parseJson(name, file, readConfined(path, maxBytesOf(file))));
-  if (shards?.every((shard) => /^[^/]+\.safetensors$/.test(shard))) return shards;
-  throw modelError(name, `${file} has no valid weight_map`);
+  if (!shards?.every((shard) => /^[^/]+\.safetensors$/.test(shard)))
+    throw modelError(name, `${file} has no valid weight_map`);
+  const isFolder = repository.source.commit === undefined;
+  const missing = isFolder ? shards.find((shard) => !repository.names.includes(shard)) : undefined;
+  if (missing !== undefined)
+    throw modelError(name, `${missing} is missing, although ${file} names it; restore the file`);
+  return shards;
 }
 
 /** Downloads the files of the weights unless they are cached, and returns their paths. */
