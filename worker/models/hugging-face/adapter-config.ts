@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import type { InitialAdapter, PretrainedInfo, TrainableTokens, WeightMapping } from '../../program/pretrained.ts';
 import { moduleOfParameter, nameInEveryVersion, parseAdapterKey } from './adapter-weights.ts';
-import { isWithin, type LoraSize, type LoraTargets, settingsIn } from './architectures/lora-targets.ts';
+import { isWithin, type LoraSize, type LoraTargets, settingsIn, targetsModule } from './architectures/lora-targets.ts';
 import { isCausal, type Json, modelError, unsupportedValues } from './config.ts';
 
 const names = z.array(z.string()).max(100_000);
@@ -110,6 +110,7 @@ export function adapterConfigOf(
     ...(initial?.isRankStabilized && { use_rslora: true }),
     ...(initial && patternsOf(initial, [...modules, ...parameters])),
     target_modules: modules,
+    ...(initial && limitsOf(initial, modules)),
     ...(parameters.length > 0 && { target_parameters: parameters }),
     modules_to_save: saved.size > 0 ? [...saved] : null,
     ...(lora.tiesHead && { ensure_weight_tying: true }),
@@ -117,6 +118,22 @@ export function adapterConfigOf(
       trainable_token_indices: Object.fromEntries(tokenRows.map((each) => [layerOf(each), each.tokenIds])),
     }),
     fan_in_fan_out: config['model_type'] === 'gpt2',
+  };
+}
+
+/**
+ * The `exclude_modules` and `layers_to_transform` of an adapter that is continued, so that a later stage may repeat the
+ * same `lora.targetModules`. A setting is left out if it could make PEFT skip one of `modules`.
+ */
+function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
+  const { excludeModules, layers } = adapter;
+  const targetModules = modules.map((module) => module.replace(/^.*\./, ''));
+  const unlimited = { ...adapter, targetModules, excludeModules: [], layers: [], modulesToSave: [] };
+  const keepsAll = (limit: Partial<InitialAdapter>) =>
+    modules.every((module) => targetsModule({ ...unlimited, ...limit }, module));
+  return {
+    ...(excludeModules.length > 0 && keepsAll({ excludeModules }) && { exclude_modules: excludeModules }),
+    ...(layers.length > 0 && keepsAll({ layers }) && { layers_to_transform: layers }),
   };
 }
 
