@@ -24,6 +24,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   nodes: () => import('./nodes/main.ts'),
   planning: () => import('./planning/main.ts'),
   operator: () => import('./operator/main.ts'),
+  start: () => import('./start/main.ts'),
   startup: () => import('./startup/main.ts'),
   step: () => import('./step/main.ts'),
   'stock-setup': () => import('./stock-tensorflow/setup.ts'),

@@ -1,51 +1,19 @@
 import assert from 'node:assert/strict';
-import { cpSync, globSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, globSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { safetensorsHeader } from '../../worker/checkpoint/format.ts';
-import { byteChunks } from '../../worker/checkpoint/state-buffer.ts';
-import { roundToHalves } from '../../worker/engine/host-kernels.ts';
-import { elementsOf } from '../../worker/engine/tensor.ts';
 import { exportModel, loadModel } from '../../worker/inspect/model.ts';
 import { S3Storage } from '../../worker/io/storage/s3.ts';
 import { startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
 import { fixture, readSafetensors, relativeError } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { HubServer } from '../../worker/models/hugging-face/testing/hub-server.ts';
+import { writeLlama } from '../../worker/models/hugging-face/testing/write-llama.ts';
 import { EmulatedGpuRig } from './emulated-gpu/rig.ts';
 import { engineEnvOf } from './engine-env.ts';
 import { complete, outputs, programNamed } from './outcomes.ts';
 import { patience, range, type WorkerGroupOptions } from './worker-group.ts';
 
 const xla = { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' };
-
-/** Writes a Llama whose matrices are all `width` × `width`, except for the embedding. */
-function writeLlama(folder: string, width: number, layers: number, storedType: 'F32' | 'BF16' = 'F32'): void {
-  const matrices = ['q', 'k', 'v', 'o'].map((name) => `self_attn.${name}`).concat('mlp.gate', 'mlp.up', 'mlp.down');
-  const ofLayer = (layer: number) => [
-    ...matrices.map((name) => ({ name: `model.layers.${layer}.${name}_proj.weight`, shape: [width, width] })),
-    ...['input', 'post_attention'].map((name) => ({
-      name: `model.layers.${layer}.${name}_layernorm.weight`,
-      shape: [width],
-    })),
-  ];
-  const tensors = [
-    { name: 'model.embed_tokens.weight', shape: [32, width] },
-    ...range(layers).flatMap(ofLayer),
-    { name: 'model.norm.weight', shape: [width] },
-  ];
-  const count = tensors.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
-  const values = new Float32Array(count).map((_, at) => 0.05 * Math.sin(at * (at % 97)));
-  const sizes = { hidden_size: width, intermediate_size: width, num_hidden_layers: layers, num_attention_heads: 4 };
-  const config = { model_type: 'llama', vocab_size: 32, tie_word_embeddings: true, ...sizes };
-  const header = safetensorsHeader(
-    tensors.map((tensor) => ({ ...tensor, storedType })),
-    {},
-  );
-  const data = byteChunks(storedType === 'BF16' ? roundToHalves(values, 'bfloat16') : values);
-  mkdirSync(folder, { recursive: true });
-  writeFileSync(`${folder}/config.json`, JSON.stringify(config));
-  writeFileSync(`${folder}/model.safetensors`, Buffer.concat([header, ...data]));
-}
 
 describe('a LoRA job and its base model', function () {
   this.timeout(900_000);
@@ -205,7 +173,7 @@ describe('a LoRA job and its base model', function () {
     const hub = new HubServer(own);
     using _ = { [Symbol.dispose]: () => hub.close() };
     const env = { ...job.env, HF_ENDPOINT: await hub.listen() };
-    // Only the first pod downloads from the Hub, whereas all share the reading of a folder.
+    // With Full, only the first pod downloads from the Hub, whereas all share the reading of a folder.
     const envByWorker = range(3).map((pod) => ({ ...job.envByWorker?.[pod], HF_HOME: at(`cache-${pod}`) }));
     const common = { ...job, env, envByWorker, precision: 'BFloat16', deterministic: true, steps: 2 } as const;
     cpSync(own, at('copy'), { recursive: true });
@@ -251,7 +219,7 @@ describe('a LoRA job and its base model', function () {
     assert.equal((await complete(rig, job)).digest, expected.digest);
   });
 
-  it("resumes DPO on another job's adapter with Hybrid, and downloads in only one of two pods @long", async () => {
+  it("resumes DPO on another job's adapter with Hybrid, and downloads once in each of two pods @long", async () => {
     const hub = new HubServer(fixture('llama3'));
     using _ = { [Symbol.dispose]: () => hub.close() };
     const env = { ...xla, HF_ENDPOINT: await hub.listen() };
@@ -277,7 +245,7 @@ describe('a LoRA job and its base model', function () {
     const { workers, digest } = await complete(rig, { ...dpo, steps: 4, attempt: 2 });
     assert.match(outputs(workers), /from step 2 to 4/);
     assert.equal(digest, (await complete(rig, { ...dpo, ...undisturbed, steps: 4 })).digest);
-    assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 2);
+    assert.equal(hub.downloads.filter((name) => name.endsWith('.safetensors')).length, 4);
     const { frozen, base } = (await loadModel(at('checkpoints/uid-1/2/step-4.safetensors'))).model;
     // The reference has the matrices A and B for the queries and values of two layers.
     assert.equal(frozen!.size - base!.tensors.length, 8);

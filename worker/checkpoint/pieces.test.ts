@@ -1,6 +1,31 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { planRoutes } from './pieces.ts';
+import { planReading, planRoutes } from './pieces.ts';
+
+describe('planReading', () => {
+  it('gives each rank one group of readers, which are in its own copy if that has any', () => {
+    const property = fc.property(fc.integer({ min: 1, max: 4 }), fc.array(fc.boolean()), (shards, others) => {
+      const canRead = Array.from({ length: shards * Math.ceil((others.length + 1) / shards) }, (_, rank) =>
+        rank === 0 ? true : others[rank - 1] === true,
+      );
+      const shares = planReading(canRead, shards);
+      assert.deepEqual(shares.map(Boolean), canRead);
+      const copyOf = (rank: number) => Math.floor(rank / shards);
+      for (const rank of canRead.keys()) {
+        const readers = [...shares.keys()].filter((each) => {
+          const { first = 0, end = 0 } = shares[each]?.ranks ?? {};
+          return first <= rank && rank < end && first % shards === 0 && end % shards === 0;
+        });
+        assert.ok(readers.length > 0);
+        const expected = readers.map((_, index) => ({ index, count: readers.length }));
+        assert.deepEqual(readers.map((each) => shares[each]!.reader), expected);
+        const hasOwnReader = canRead.some((reads, each) => reads && copyOf(each) === copyOf(rank));
+        assert.equal(readers.every((each) => copyOf(each) === copyOf(rank)), hasOwnReader);
+      }
+    });
+    fc.assert(property);
+  });
+});
 
 describe('planRoutes', () => {
   it('reaches every shard once, in few hops and over few connections, and spreads the forwarding', () => {

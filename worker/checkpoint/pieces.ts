@@ -1,5 +1,6 @@
+import { widenBfloat16 } from '../engine/host-kernels.ts';
 import type { Floats } from '../engine/tensor.ts';
-import type { HostTensor, Shard } from '../graph/saved-model.ts';
+import type { HostTensor, Shard, TensorSpec } from '../graph/saved-model.ts';
 import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
@@ -8,21 +9,30 @@ import { type ElementRange, rangeOf } from './shards.ts';
  * These travel down a tree, so that a rank connects to only a few others.
  */
 
-/** Bytes of a flattened tensor. Byte k belongs at `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
+/** The ranks from `first` up to, but excluding, `end`. */
+export interface RankRange {
+  first: number;
+  end: number;
+}
+
+/** Elements of a flattened tensor. Element k belongs at `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
 export interface Piece {
   name: string;
   first: number;
   width: number;
   stride: number;
-  /** The k of the first byte in `data`. */
+  /** The k of the first element in `data`. */
   offset: number;
   /** The level of the tree at which the piece is divided next. It is 0 on the rank that has read it. */
   depth: number;
-  data: Uint8Array;
+  /** The ranks that get the piece. They hold whole copies of the tensor. Default: all. */
+  ranks?: RankRange | undefined;
+  /** Values in bfloat16 are widened only when they are placed. */
+  data: Floats;
 }
 
 /** Resolves once `rank` has {@link distribute}d the piece. */
-export type SendPiece = (rank: number, piece: Piece) => Promise<void>;
+export type SendPiece = (rank: number, piece: Piece & { ranks: RankRange }) => Promise<void>;
 
 /** How a rank reaches the others. Rank r holds shard r modulo the number of a tensor's shards. */
 export interface Peers {
@@ -34,34 +44,75 @@ export interface Peers {
 /** Consecutive elements by default, or the `width` columns from `first` on of a matrix with `stride` columns. */
 export function pieceOf(
   name: string,
-  { buffer, byteOffset, byteLength, length, BYTES_PER_ELEMENT: size }: Floats,
-  { first, width = length, stride = width }: { first: number; width?: number; stride?: number },
+  data: Floats,
+  { first, width = data.length, stride = width }: { first: number; width?: number; stride?: number },
 ): Piece {
-  const data = new Uint8Array(buffer, byteOffset, byteLength);
-  return { name, first: size * first, width: size * width, stride: size * stride, offset: 0, depth: 0, data };
+  return { name, first, width, stride, offset: 0, depth: 0, data };
 }
 
-function within(piece: Piece, target: HostTensor, range: ElementRange): Piece {
+function within(piece: Piece, range: ElementRange): Piece {
   const { first, width, stride, offset, data } = piece;
-  const bytesBefore = (element: number) => {
-    const distance = Math.max(0, element * target.data.BYTES_PER_ELEMENT - first);
+  const elementsBefore = (element: number) => {
+    const distance = Math.max(0, element - first);
     return Math.max(offset, Math.floor(distance / stride) * width + Math.min(width, distance % stride));
   };
-  const start = bytesBefore(range.first);
-  const end = bytesBefore(range.end);
+  const start = elementsBefore(range.first);
+  const end = elementsBefore(range.end);
   return { ...piece, offset: start, data: data.subarray(start - offset, end - offset) };
 }
 
-/** Throws RangeError unless `target` holds all elements of the piece. */
-export function placePiece({ first, width, stride, offset, data }: Piece, target: HostTensor): void {
-  const bytes = new Uint8Array(target.data.buffer, target.data.byteOffset, target.data.byteLength);
-  const start = first - rangeOf(target).first * target.data.BYTES_PER_ELEMENT;
+/** Values that are widened at once, and that stay in the cache until their rows are placed. */
+const widened = new Float32Array(2 ** 15);
+
+/** Throws RangeError unless `target` holds all elements of the piece. Only float32 can take values of another type. */
+export function placePiece(piece: Piece, target: HostTensor): void {
+  const { first, width, stride, offset, data } = piece;
+  const start = first - rangeOf(target).first;
+  if (data.length > 0 && data instanceof Uint16Array && target.data instanceof Float32Array) {
+    if (width === stride) return void widenBfloat16(data, target.data.subarray(start + offset));
+    for (let at = 0; at < data.length; at += widened.length) {
+      const values = widenBfloat16(data.subarray(at, at + widened.length), widened);
+      placePiece({ ...piece, offset: offset + at, data: values }, target);
+    }
+    return;
+  }
   for (let at = 0; at < data.length; ) {
     const k = offset + at;
     const run = data.subarray(at, at + width - (k % width));
-    bytes.set(run, start + Math.floor(k / width) * stride + (k % width));
+    target.data.set(run, start + Math.floor(k / width) * stride + (k % width));
     at += run.length;
   }
+}
+
+/** The fewest consecutive ranks that hold all values of these tensors. The larger count is a multiple of the others. */
+export function ranksPerCopy(tensors: readonly TensorSpec[]): number {
+  return tensors.reduce((most, { shard }) => Math.max(most, shard?.count ?? 1), 1);
+}
+
+/** A rank's part in reading the values that a range of ranks needs. */
+export interface ReadingShare {
+  /** Its place among the readers of these ranks. */
+  reader: Shard;
+  ranks: RankRange;
+}
+
+/**
+ * Divides the ranks into groups that each read all values once, and exchange pieces only within the group. Each copy of
+ * the sharded state is such a group if it has a reader, so that with Hybrid no value leaves its pod. A copy without a
+ * reader joins the group before it.
+ * @param canRead by rank. Rank 0 must be able to read.
+ * @param shards the ranks of one copy
+ * @returns undefined for a rank that cannot read
+ */
+export function planReading(canRead: readonly boolean[], shards: number): (ReadingShare | undefined)[] {
+  const readers = [...canRead.keys()].filter((rank) => canRead[rank]);
+  const byCopy = [...Map.groupBy(readers, (rank) => rank - (rank % shards))];
+  const shares = Array.from(canRead, (): ReadingShare | undefined => undefined);
+  for (const [at, [first, ofCopy]] of byCopy.entries()) {
+    const ranks = { first, end: byCopy[at + 1]?.[0] ?? canRead.length };
+    for (const [index, rank] of ofCopy.entries()) shares[rank] = { reader: { index, count: ofCopy.length }, ranks };
+  }
+  return shares;
 }
 
 /** The values of the ranks from `first` up to, but excluding, `end` go to rank `via`. */
@@ -107,15 +158,17 @@ export async function distribute(
   peers: Peers | undefined,
   place: (piece: Piece, target: HostTensor) => void | Promise<void> = placePiece,
 ): Promise<void> {
-  await place(within(piece, target, rangeOf(target)), target);
+  await place(within(piece, rangeOf(target)), target);
   if (target.shard === undefined) return;
   const { rank, worldSize, send } = peers!;
+  const { ranks = { first: 0, end: worldSize } } = piece;
   const { count } = target.shard;
   const heldBy = (holder: number) => rangeOf({ ...target, shard: { index: holder % count, count } });
-  const sending = planRoutes({ index: rank, count: worldSize }).map(async ({ via, first, end, depth }) => {
+  const routes = planRoutes({ index: rank - ranks.first, count: ranks.end - ranks.first });
+  const sending = routes.map(async ({ via, first, end, depth }) => {
     const isOneCopy = Math.floor(first / count) === Math.floor((end - 1) / count);
-    const part = isOneCopy ? within(piece, target, { first: heldBy(first).first, end: heldBy(end - 1).end }) : piece;
-    if (depth >= piece.depth && part.data.length > 0) await send(via, { ...part, depth: depth + 1 });
+    const part = isOneCopy ? within(piece, { first: heldBy(first).first, end: heldBy(end - 1).end }) : piece;
+    if (depth >= piece.depth && part.data.length > 0) await send(ranks.first + via, { ...part, ranks, depth: depth + 1 });
   });
   await Promise.all(sending);
 }

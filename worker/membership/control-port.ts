@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import { listenWithTls } from '../communication/auth/mutual-tls.ts';
+import { listenWithTls, type TlsListener } from '../communication/auth/mutual-tls.ts';
 import type { Address } from '../communication/transport/connector.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { channelOptions } from './channel.ts';
 
 /** A worker's gRPC server. It outlives attempts, which add and remove their services. */
-export interface ControlPort {
+export interface ControlPort extends Pick<TlsListener, 'acceptStreams'> {
   server: grpc.Server;
   port: number;
   /** Waits up to `flushMs` for clients to receive their last message and disconnect, then shuts down. */
@@ -31,5 +31,5 @@ export async function openControlPort(address: Address, credentials: Credentials
     await Promise.race([listener.close(), sleep(flushMs)]);
     server.forceShutdown();
   };
-  return { server, port: listener.port, close };
+  return { server, port: listener.port, acceptStreams: listener.acceptStreams, close };
 }

@@ -14,8 +14,10 @@ import { type Context, times } from './context.ts';
 import { explainFailure } from './fabric/diagnosis.ts';
 import { type Group, type GroupHandlers, openGroup } from './group/group.ts';
 import type { EarlyBuild } from './start/early-build.ts';
-import { prepareWeights } from './start/early-load.ts';
+import { prepareWeights, transferReporter } from './start/early-load.ts';
 import { localRank0, remoteRank0 } from './start/rank0.ts';
+import { Downloads } from './state/downloads.ts';
+import { parseListRequest } from '../models/hugging-face/weight-files.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { withBaseModelAdvice } from './state/base-model.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
@@ -47,15 +49,22 @@ export async function work(
     group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers });
     open.defer(group.close);
     const rank0 = ownAnswers ?? remoteRank0(attempt, group.member);
-    build.attach({ ...rank0, onNotice: noticeHandler(attempt, group), onFailure: failure.fail });
+    const downloads = new Downloads(attempt, transferReporter(attempt, group));
+    const listWeights = (request: string) => {
+      const { kind, ...location } = parseListRequest(request);
+      downloads.opened(location, kind);
+      return rank0.listWeights(request);
+    };
+    build.attach({ ...rank0, listWeights, onNotice: noticeHandler(attempt, group), onFailure: failure.fail });
     const gracePeriodEnd = stopOnSigterm(attempt, group);
     await failure.race(group.member.join());
+    failure.watch(downloads.begin(group.member));
 
     // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`,
     // the probe waits for the compiled plan.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
-    const weights = await prepareWeights(attempt, group, build.building);
+    const weights = await prepareWeights(attempt, group, downloads, build.building);
     const built = await failure.race(build.building);
     startupPlan.built(built);
     group.coordinator?.offerExecutables(retained.executables);

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import type { AddressInfo, Socket } from 'node:net';
-import { createSecureContext, createServer, type SecureContextOptions } from 'node:tls';
+import { connect, createSecureContext, createServer, type SecureContextOptions } from 'node:tls';
 import * as grpc from '@grpc/grpc-js';
 import { type Credentials, tlsServerName } from '@hayate/crds/credentials.ts';
 import { ConnectionRateLimit, listenBacklog } from './rate-limit.ts';
@@ -13,7 +13,16 @@ export interface TlsListener {
    * not wait for injected connections.
    */
   close: () => Promise<void>;
+  /**
+   * Passes the connections of {@link connectWithTls} to `serve`, and closes each when it settles. Without a call, they
+   * are closed at once.
+   * @returns a function that closes these connections, and accepts no more
+   */
+  acceptStreams: (serve: (socket: Socket) => Promise<void>) => () => void;
 }
+
+/** The ALPN name of a connection that carries a plain byte stream instead of gRPC. */
+const streamProtocol = 'hayate-stream';
 
 /** The job's certificate is both the identity of each end and its only trust anchor. */
 function contextOptions({ certificate, privateKey }: Credentials): SecureContextOptions {
@@ -35,23 +44,55 @@ export async function listenWithTls(
     ...contextOptions(credentials),
     requestCert: true,
     rejectUnauthorized: true,
-    ALPNProtocols: ['h2'],
+    ALPNProtocols: ['h2', streamProtocol],
     noDelay: true,
     blockList: new ConnectionRateLimit(),
   });
   listener.on('connection', (socket: Socket) => unauthenticated.add(socket));
+  const streams = new Set<Socket>();
+  let serveStream: ((socket: Socket) => Promise<void>) | undefined;
   listener.on('secureConnection', (socket) => {
     unauthenticated.release(socket);
-    injector.injectConnection(socket.on('error', () => {}));
+    socket.on('error', () => {});
+    if (socket.alpnProtocol !== streamProtocol) return injector.injectConnection(socket);
+    streams.add(socket);
+    const end = () => streams.delete(socket.destroy());
+    void (serveStream?.(socket) ?? Promise.resolve()).then(end, end);
   });
+  const closeStreams = () => {
+    serveStream = undefined;
+    for (const socket of streams) socket.destroy();
+  };
   await once(listener.listen(port, host, listenBacklog), 'listening');
   return {
     port: (listener.address() as AddressInfo).port,
     close: () => {
       unauthenticated.close();
+      closeStreams();
       return new Promise((resolve) => listener.close(() => resolve()));
     },
+    acceptStreams: (serve) => {
+      serveStream = serve;
+      return closeStreams;
+    },
   };
+}
+
+/** Opens a byte stream to `acceptStreams` of {@link listenWithTls}. `signal` ends the attempt to connect. */
+export async function connectWithTls(
+  address: { host: string; port: number },
+  credentials: Credentials,
+  signal: AbortSignal,
+): Promise<Socket> {
+  const verification = { servername: tlsServerName, rejectUnauthorized: true };
+  const socket = connect({ ...address, ...contextOptions(credentials), ...verification, ALPNProtocols: [streamProtocol] });
+  try {
+    await once(socket, 'secureConnect', { signal });
+    return socket.setNoDelay().on('error', () => {});
+  } catch (error) {
+    socket.destroy();
+    throw signal.aborted ? new Error('connecting timed out') : error;
+  }
 }
 
 /** The credentials and options arguments of a gRPC client that connects to {@link listenWithTls}. */
@@ -70,7 +111,11 @@ export function tlsChannel(
 
 /** gRPC reports both TLS and network failures as UNAVAILABLE, so only the text tells them apart. */
 export function describeCallError({ details, message }: grpc.ServiceError): string {
-  const text = details || message;
+  return describeTlsError(details || message);
+}
+
+/** Explains the message of an error if TLS authentication has caused it, and otherwise returns the message. */
+export function describeTlsError(text: string): string {
   const reason = /(?<=SSL routines:[^:]*:)[^:]+|[\w -]*certificate[\w -]*/.exec(text)?.[0].trim();
   if (reason === undefined) return text;
   return `TLS authentication failed (${reason}): the peer does not have this job's credentials`;

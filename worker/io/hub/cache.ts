@@ -1,8 +1,9 @@
 import { createHash, randomUUID } from 'node:crypto';
-import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
-import { mkdir, symlink, writeFile } from 'node:fs/promises';
+import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { mkdir, open, symlink, writeFile } from 'node:fs/promises';
 import { homedir, tmpdir } from 'node:os';
-import { dirname, join } from 'node:path';
+import { basename, dirname, join } from 'node:path';
+import { readOptional } from '@hayate/crds/optional-input.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs } from '../create-once.ts';
 
@@ -58,15 +59,25 @@ export class HubCache {
     return this.#existing('snapshots', commit, name)[0];
   }
 
-  /** Returns the file's path. Does not read `content` if another commit has the same file. */
-  async add(commit: string, file: HubFile, content: AsyncIterable<Uint8Array>): Promise<string> {
+  /**
+   * Verifies and adds a file, and returns its path. Of the processes that share the cache, only one downloads a file,
+   * and none does if another commit has the same file.
+   * @param download writes the file to a path
+   * @param onVerifying called repeatedly while the download is hashed
+   */
+  async add(
+    commit: string,
+    file: HubFile,
+    download: (path: string) => Promise<void>,
+    onVerifying: () => void,
+  ): Promise<string> {
     const blob = join('blobs', file.oid);
-    const download = () => this.#create(blob, (path) => writeFile(path, verified(file, content), { flush: true }));
+    const create = async () => {
+      const path = await this.#create(blob, (partial) => download(partial).then(() => verify(file, partial, onVerifying)));
+      if (isSha256(file.oid)) await this.addNote(`${file.oid}.verified`, versionOf(path));
+    };
     await mkdir(this.#writable('blobs'), { recursive: true });
-    // All ranks of a pod ask for the config and the tokenizer at once. Only one asks for the weights, and waiting for
-    // another job's download of those would show no progress.
-    if (!file.name.endsWith('.safetensors')) await createOnce(this.#writable(blob), Date.now, download);
-    else if (!existsSync(this.#writable(blob))) await download();
+    await createOnce(this.#writable(blob), Date.now, create);
     return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
   }
 
@@ -101,18 +112,34 @@ export class HubCache {
   }
 }
 
-async function* verified({ name, bytes, oid }: HubFile, content: AsyncIterable<Uint8Array>) {
-  const hash = oid.length === 64 ? createHash('sha256') : createHash('sha1').update(`blob ${bytes}\0`);
-  let received = 0;
-  for await (const chunk of content) {
-    received += chunk.length;
-    // The checksum is wrong then, and the rest might fill the disk.
-    if (received > bytes) break;
-    hash.update(chunk);
-    yield chunk;
+const isSha256 = (oid: string) => oid.length === 64;
+const hashedBytes = 4 << 20;
+
+async function verify({ name, bytes, oid }: HubFile, path: string, onProgress: () => void): Promise<void> {
+  const hash = isSha256(oid) ? createHash('sha256') : createHash('sha1').update(`blob ${bytes}\0`);
+  await using file = await open(path);
+  const buffer = Buffer.allocUnsafe(Math.min(hashedBytes, bytes + 1));
+  for (let read = await file.read(buffer); read.bytesRead > 0; read = await file.read(buffer)) {
+    hash.update(buffer.subarray(0, read.bytesRead));
+    onProgress();
   }
-  if (received > bytes || hash.digest('hex') !== oid)
+  if (hash.digest('hex') !== oid)
     throw new DataUnavailableError(`the download of ${name} has a wrong checksum; check HF_ENDPOINT and any proxy`, {});
+}
+
+/** Changes if the file is written or replaced. Unlike the time of modification, it cannot be set. */
+function versionOf(path: string): string {
+  const { size, ino, ctimeNs } = statSync(path, { bigint: true });
+  return [size, ino, ctimeNs].join();
+}
+
+/**
+ * The SHA-256 of a file in a cache, if it is unchanged since its download was verified.
+ * @param path without links
+ */
+export function verifiedDigestOf(path: string): string | undefined {
+  const note = join(path, '../..', notesFolder, `${basename(path)}.verified`);
+  return existsSync(note) && readOptional(note) === versionOf(path) ? basename(path) : undefined;
 }
 
 function isWritable(folder: string): boolean {

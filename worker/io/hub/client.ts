@@ -1,4 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { configVariable } from '@hayate/crds/worker-config.ts';
@@ -113,12 +114,40 @@ export class HubClient {
     };
   }
 
-  /** Streams a file of a model. */
-  async *download(commit: string, name: string, onBytes: (bytes: number) => void): AsyncGenerator<Uint8Array> {
-    for await (const chunk of this.#stream(this.file(commit, name, () => {}))) {
-      yield chunk;
-      onBytes(chunk.length);
-    }
+  /**
+   * Writes a file of a model to `path`, which the caller must verify. Each connection fetches one long range, because
+   * the Hub may count each range request against its rate limit.
+   * @param onBytes may throw to cancel the download
+   */
+  async download(
+    commit: string,
+    { name, bytes }: HubFile,
+    path: string,
+    { connections, onBytes }: { connections: number; onBytes: (bytes: number) => void },
+  ): Promise<void> {
+    const file = this.file(commit, name, () => {});
+    const isDivided = connections > 1 && (await file.acceptsRanges().catch((error) => this.#throwIfGated(error)));
+    const count = isDivided ? connections : 1;
+    await using output = await open(path, 'w');
+    let hasFailed = false;
+    const fetchRange = async (index: number) => {
+      let offset = Math.floor((bytes * index) / count);
+      const end = index === count - 1 ? Infinity : Math.floor((bytes * (index + 1)) / count);
+      for await (const chunk of this.#stream(file, offset, end)) {
+        await output.write(chunk, 0, chunk.length, offset);
+        offset += chunk.length;
+        onBytes(chunk.length);
+        // A file that is too long fails its verification, and the rest might fill the disk.
+        if (hasFailed || offset > bytes) return;
+      }
+    };
+    const fetching = Array.from({ length: count }, (_, index) => fetchRange(index));
+    await Promise.all(fetching).catch(async (error: unknown) => {
+      hasFailed = true;
+      await Promise.allSettled(fetching);
+      throw error;
+    });
+    await output.sync();
   }
 
   /** Opens a file of a model without downloading it. `read` fills its target with one range request. */
@@ -139,10 +168,14 @@ export class HubClient {
     try {
       yield* file.stream(start, end);
     } catch (error) {
-      // The Hub lists the files of a gated model for everyone.
-      if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
-      throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
+      this.#throwIfGated(error);
     }
+  }
+
+  /** The Hub lists the files of a gated model for everyone. Any other error is thrown as it is. */
+  #throwIfGated(error: unknown): never {
+    if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
+    throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
   }
 
   #apiPath(route: string, revision: string): string {

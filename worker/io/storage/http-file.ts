@@ -74,6 +74,7 @@ export class HttpFile {
   #sizeBytes: number | undefined;
   #etag: string | undefined;
   #redirect: Redirect | undefined;
+  #hasSentRange = false;
 
   constructor(url: URL, options: HttpOptions) {
     this.name = nameOf(url);
@@ -87,6 +88,12 @@ export class HttpFile {
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
     return this.#sizeBytes;
+  }
+
+  /** False if the server sends the whole file in response to a range request. */
+  async acceptsRanges(): Promise<boolean> {
+    await this.size();
+    return this.#hasSentRange;
   }
 
   /** Only a strong ETag promises the same bytes, and only for one URL with its query (RFC 9110, section 8.8.3). */
@@ -166,6 +173,7 @@ export class HttpFile {
       if (this.#sizeBytes !== Number(size)) throw this.#invalid('it changed while it was being read');
     }
     this.#etag ??= headers['etag'];
+    this.#hasSentRange ||= status === 206;
     if (status === 206 && Number(first) !== offset) throw this.#invalid('the server sent the wrong range');
     if (status === 200 && offset > 0)
       this.#options.warn(`${this.#url.origin} ignores range requests, so every read starts at the beginning of a file`);

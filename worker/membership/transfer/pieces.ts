@@ -1,10 +1,83 @@
-import * as grpc from '@grpc/grpc-js';
+import type { Socket } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { Credentials } from '@hayate/crds/credentials.ts';
-import { describeCallError, tlsChannel } from '../../communication/auth/mutual-tls.ts';
+import { z } from 'zod';
+import { connectWithTls, describeTlsError } from '../../communication/auth/mutual-tls.ts';
+import type { Floats } from '../../engine/tensor.ts';
 import { AllReduceError, peerLostError } from '../../errors/all-reduce-error.ts';
-import { channelOptions } from '../channel.ts';
-import { chunkBytes } from '../coordinator.ts';
-import { type Piece, PiecesClient, type PiecesServer, PiecesService, type Placed } from '../generated/control.ts';
+import type { ControlPort } from '../control-port.ts';
+import { parseAddress } from '../hosts.ts';
+
+/*
+ * Carries the pieces of checkpoint/pieces.ts over plain TLS connections to the control port. gRPC would copy each byte
+ * into several new buffers, and keeps HTTP/2's window of 64 KiB.
+ *
+ * A frame is the length of a JSON header, the header, and the values. The receiver handles the frames of a connection
+ * in order, and answers each with a frame without values once the piece has reached its last rank. That bounds its
+ * memory. It cannot deadlock: each connection carries the pieces of one level of the tree, and a piece is forwarded only
+ * to a deeper level.
+ */
+
+const count = z.int().min(0);
+const pieceHeader = z.object({
+  attempt: count,
+  name: z.string(),
+  first: count,
+  width: count,
+  stride: count,
+  offset: count,
+  depth: count,
+  ranks: z.object({ first: count, end: count }),
+  isBfloat16: z.boolean(),
+});
+type Piece = Omit<z.output<typeof pieceHeader>, 'attempt' | 'isBfloat16'> & { data: Floats };
+
+/** Empty if the piece was placed. `lostRank` is set if it could not be forwarded to that rank. */
+const answerHeader = z.object({ error: z.string().optional(), lostRank: count.optional() });
+type Answer = z.output<typeof answerHeader>;
+
+/** Encrypting or placing this much does not delay a heartbeat. */
+const maxFrameBytes = 1 << 20;
+const maxHeaderBytes = 4096;
+/** Two 32-bit lengths: of the header and of the values. */
+const prefixBytes = 8;
+
+function writeFrame(socket: Socket, header: object, values: Uint8Array = new Uint8Array()): void {
+  const json = Buffer.from(JSON.stringify(header));
+  socket.write(Buffer.concat([new Uint8Array(Uint32Array.of(json.length, values.length).buffer), json]));
+  if (values.length > 0) socket.write(values);
+}
+
+/** Yields the frames of a connection until it ends. The `values` of a frame are valid until the next is requested. */
+async function* readFrames(socket: Socket): AsyncGenerator<{ header: unknown; values: Uint8Array }> {
+  const chunks = socket[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
+  let unread: Uint8Array = new Uint8Array();
+  const fill = async (target: Uint8Array): Promise<boolean> => {
+    for (let filled = 0; filled < target.length; ) {
+      if (unread.length === 0) {
+        const next = await chunks.next();
+        if (next.done) return false;
+        unread = next.value;
+      }
+      const part = unread.subarray(0, target.length - filled);
+      target.set(part, filled);
+      filled += part.length;
+      unread = unread.subarray(part.length);
+    }
+    return true;
+  };
+  const prefix = new Uint8Array(prefixBytes);
+  let buffer = new Uint8Array();
+  while (await fill(prefix)) {
+    const [headerBytes = 0, valueBytes = 0] = new Uint32Array(prefix.buffer);
+    if (headerBytes > maxHeaderBytes || valueBytes > maxFrameBytes) throw new RangeError('a frame is too large');
+    if (valueBytes > buffer.length) buffer = new Uint8Array(maxFrameBytes);
+    const json = Buffer.alloc(headerBytes);
+    const values = buffer.subarray(0, valueBytes);
+    if (!(await fill(json)) || !(await fill(values))) return;
+    yield { header: JSON.parse(String(json)), values };
+  }
+}
 
 /** How a rank reaches the others. It can be posted to another thread. */
 export interface PieceReceivers {
@@ -18,37 +91,86 @@ export interface PieceReceivers {
 }
 
 /**
- * Passes the pieces of this attempt to `receive`, and answers when it has resolved. So the reader of a piece waits for
- * its last hop, which bounds the memory of the ranks in between.
- * @returns a function that removes the service
+ * Passes the pieces of this attempt to `receive`, and answers when it has resolved.
+ * @returns a function that closes the connections, and accepts no more
  */
 export function servePieces(
-  server: grpc.Server,
+  control: Pick<ControlPort, 'acceptStreams'>,
   attempt: number,
   receive: (piece: Piece) => Promise<void>,
 ): () => void {
-  server.addService(PiecesService, {
-    put: ({ request }, done) => {
-      const refuse = (details: string) => done({ code: grpc.status.FAILED_PRECONDITION, details });
-      if (request.attempt !== attempt) return refuse(`it is in attempt ${attempt}`);
-      receive(request).then(
-        () => done(null, { error: '' }),
-        (error: Error) =>
-          error instanceof AllReduceError
-            ? done(null, { lostRank: error.blamedRank, error: error.message })
-            : refuse(error.message),
-      );
-    },
-  } satisfies PiecesServer);
-  return () => server.removeService(PiecesService);
+  const answer = async (header: unknown, { buffer, length }: Uint8Array): Promise<Answer> => {
+    try {
+      const { attempt: ofSender, isBfloat16, ...place } = pieceHeader.parse(header);
+      if (ofSender !== attempt) return { error: `it is in attempt ${attempt}` };
+      const data = isBfloat16 ? new Uint16Array(buffer, 0, length / 2) : new Float32Array(buffer, 0, length / 4);
+      await receive({ ...place, data });
+      return {};
+    } catch (error) {
+      const message = (error as Error).message.slice(0, maxHeaderBytes / 8);
+      return { error: message, lostRank: error instanceof AllReduceError ? error.blamedRank : undefined };
+    }
+  };
+  return control.acceptStreams(async (socket) => {
+    for await (const { header, values } of readFrames(socket)) writeFrame(socket, await answer(header, values));
+  });
 }
+
+const reconnectMs = 100;
+
+/** A connection on which frames are sent without waiting for the answers to earlier ones. */
+class Connection {
+  readonly #socket: Socket;
+  readonly #timeoutMs: number;
+  readonly #unanswered: PromiseWithResolvers<Answer>[] = [];
+  /** Set once the connection has ended. */
+  failure: Error | undefined;
+
+  constructor(socket: Socket, timeoutMs: number) {
+    this.#socket = socket;
+    this.#timeoutMs = timeoutMs;
+    socket.on('timeout', () => socket.destroy(new Error(`no answer within ${timeoutMs / 1000} s`)));
+    void this.#readAnswers();
+  }
+
+  /** `values` must stay unchanged until the answer arrives. */
+  request(header: object, values: Uint8Array): Promise<Answer> {
+    if (this.failure !== undefined) return Promise.reject(this.failure);
+    const answer = Promise.withResolvers<Answer>();
+    this.#unanswered.push(answer);
+    this.#socket.setTimeout(this.#timeoutMs);
+    writeFrame(this.#socket, header, values);
+    return answer.promise;
+  }
+
+  close(): void {
+    this.#socket.destroy();
+  }
+
+  async #readAnswers(): Promise<void> {
+    try {
+      for await (const { header } of readFrames(this.#socket)) {
+        this.#unanswered.shift()?.resolve(answerHeader.parse(header));
+        if (this.#unanswered.length === 0) this.#socket.setTimeout(0);
+      }
+      this.failure = new Error('the connection was closed');
+    } catch (error) {
+      this.failure = error as Error;
+    }
+    this.close();
+    for (const { reject } of this.#unanswered.splice(0)) reject(this.failure);
+  }
+}
+
+/** The frames of one piece that may await their answers. More would only wait in the socket's buffer. */
+const framesInFlight = 4;
 
 /** Connects to a rank when it first has a piece for it. */
 export class PieceSender implements Disposable {
   readonly rank: number;
   readonly worldSize: number;
   readonly #receivers: PieceReceivers;
-  readonly #connections = new Map<number, { client: PiecesClient; settled: Promise<unknown> }>();
+  readonly #connections = new Map<string, Promise<Connection>>();
   #isClosed = false;
 
   constructor(receivers: PieceReceivers) {
@@ -61,39 +183,61 @@ export class PieceSender implements Disposable {
    * Resolves once `rank` has placed and forwarded the piece.
    * @throws AllReduceError `peerLost`, which blames the rank at which the piece was lost
    */
-  readonly send = async (rank: number, { offset, data, ...place }: Omit<Piece, 'attempt'>): Promise<void> => {
-    const { addresses, attempt, timeoutMs } = this.#receivers;
-    const address = addresses[rank];
-    const client = await this.#connect(rank);
-    // A call is not retried: a late duplicate could overwrite values that the receiver has loaded since.
-    for (let at = 0; at < data.length; at += chunkBytes) {
-      const message = { ...place, attempt, offset: offset + at, data: data.subarray(at, at + chunkBytes) };
-      const { lostRank, error } = await new Promise<Placed>((resolve, reject) =>
-        client.put(message, new grpc.Metadata(), { deadline: Date.now() + timeoutMs }, (failure, placed) => {
-          if (!failure) return resolve(placed);
-          reject(peerLostError(rank, `cannot send its shards to ${address}: ${describeCallError(failure)}`));
-        }),
-      );
-      if (lostRank !== undefined) throw new AllReduceError('peerLost', error, { blamedRank: lostRank });
-    }
+  readonly send = async (rank: number, { offset, data, ...place }: Piece): Promise<void> => {
+    const { addresses, attempt } = this.#receivers;
+    if (this.#isClosed) throw new Error('its attempt has ended');
+    const throwLost = (reason: string): never => {
+      throw peerLostError(rank, `cannot send its shards to ${addresses[rank]}: ${reason}`);
+    };
+    const onError = (error: Error) => throwLost(describeTlsError(error.message));
+    const connection = await this.#connectionTo(rank, place.depth).catch(onError);
+    const elementsPerFrame = maxFrameBytes / data.BYTES_PER_ELEMENT;
+    let next = 0;
+    // A frame is never sent again: a late duplicate could overwrite values that the receiver has loaded since.
+    const sendFrames = async () => {
+      while (next < data.length) {
+        const { buffer, byteOffset, byteLength } = data.subarray(next, next + elementsPerFrame);
+        const header = { ...place, attempt, offset: offset + next, isBfloat16: data instanceof Uint16Array };
+        next += elementsPerFrame;
+        const values = new Uint8Array(buffer, byteOffset, byteLength);
+        const { error, lostRank } = await connection.request(header, values).catch(onError);
+        if (error === undefined) continue;
+        if (lostRank === undefined) throwLost(error);
+        throw new AllReduceError('peerLost', error, { blamedRank: lostRank });
+      }
+    };
+    await Promise.all(Array.from({ length: framesInFlight }, sendFrames));
   };
 
-  /** gRPC retries with backoff until the timeout. If it has not connected by then, the first call says why. */
-  async #connect(rank: number): Promise<PiecesClient> {
-    const { addresses, credentials, connectTimeoutMs } = this.#receivers;
-    if (this.#isClosed) throw new Error('its attempt has ended');
-    if (!this.#connections.has(rank)) {
-      const client = new PiecesClient(addresses[rank]!, ...tlsChannel(credentials, channelOptions));
-      const settled = new Promise((resolve) => client.waitForReady(Date.now() + connectTimeoutMs, resolve));
-      this.#connections.set(rank, { client, settled });
+  /** A connection that has ended between two pieces is replaced. */
+  async #connectionTo(rank: number, depth: number): Promise<Connection> {
+    const key = `${rank} ${depth}`;
+    const known = this.#connections.get(key);
+    const connection = await known;
+    if (connection !== undefined && connection.failure === undefined) return connection;
+    if (this.#connections.get(key) === known) this.#connections.set(key, this.#connect(rank));
+    return await this.#connections.get(key)!;
+  }
+
+  async #connect(rank: number): Promise<Connection> {
+    const { addresses, credentials, connectTimeoutMs, timeoutMs } = this.#receivers;
+    const signal = AbortSignal.timeout(connectTimeoutMs);
+    for (let waitMs = reconnectMs; ; waitMs *= 2) {
+      try {
+        return new Connection(await connectWithTls(parseAddress(addresses[rank]!), credentials, signal), timeoutMs);
+      } catch (error) {
+        await sleep(waitMs, undefined, { signal }).catch(() => {});
+        if (signal.aborted || this.#isClosed) throw error;
+      }
     }
-    const { client, settled } = this.#connections.get(rank)!;
-    await settled;
-    return client;
   }
 
   [Symbol.dispose](): void {
     this.#isClosed = true;
-    for (const { client } of this.#connections.values()) client.close();
+    for (const connecting of this.#connections.values())
+      connecting.then(
+        (connection) => connection.close(),
+        () => {},
+      );
   }
 }

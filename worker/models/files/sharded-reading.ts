@@ -1,4 +1,4 @@
-import { distribute, type Peers, type Piece, pieceOf } from '../../checkpoint/pieces.ts';
+import { distribute, type Peers, type Piece, pieceOf, type RankRange } from '../../checkpoint/pieces.ts';
 import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
 import { chunkBytes, floatsIn } from '../../checkpoint/state-buffer.ts';
 import { drainConcurrently, poolFor, type RunTask } from '../../checkpoint/tasks/pool.ts';
@@ -11,17 +11,23 @@ import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor
  * The ranks divide the sharded initial weights by their place in the files, and not by who
  * holds them. So each reads about its share of the bytes, in a few large requests, whatever the files' layout is.
  * A rank has several reads in progress. Its own thread only reads; the pool converts and places.
- * Values that are stored in bfloat16 stay so unless their target is float32 or NF4.
+ * Values that are stored in bfloat16 stay so until they are placed, unless they are quantized.
  */
 
 /** A range of a tensor's stored values. Of a transposed tensor, it has whole stored rows, and whole blocks of NF4. */
 export interface Read extends ElementRange {
   /** The weights that start from these values. */
   sources: readonly SourceTensor[];
+  /** The ranks that the values are read for. Default: all. */
+  ranks?: RankRange | undefined;
 }
 
-/** The reads of the rank that holds `shard`. Those of all shards cover each stored value once. */
-export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
+/** The reads of one of `shard.count` readers. Those of all readers cover each stored value once. */
+export function planReads(
+  sources: readonly SourceTensor[],
+  shard: Shard,
+  maxElements = chunkBytes / 4,
+): Read[] {
   const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
   const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
   const reads = groups.flatMap((group) => rangesOf(group, maxElements).map((range) => ({ ...range, sources: group })));
@@ -90,7 +96,7 @@ export async function loadReads(
   await drainConcurrently(reads, count, async (queue) => {
     const [stored, converted] = unused.splice(0, 2) as [SharedArrayBuffer, SharedArrayBuffer];
     for (const read of queue) {
-      const { sources, first, end } = read;
+      const { sources, first, end, ranks } = read;
       const readBfloat16 = bfloat16ReaderOf(sources[0]!);
       const buffered = floatsIn(stored, 0, end - first, readBfloat16 !== undefined);
       const placed = placeOf(sources[0]!, byName.get(sources[0]!.name)!, read);
@@ -98,19 +104,18 @@ export async function loadReads(
       await (values instanceof Uint16Array ? readBfloat16!(values, first) : readTensor(sources[0]!, values, first));
       for (const source of sources) {
         const target = byName.get(source.name)!;
-        const own = placeOf(source, target, read);
-        const output = own ?? floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isBfloat16(target));
-        const pieces =
-          values === placed
-            ? [pieceOf(source.name, values, { first })]
-            : await convert(source, values, first, output, run);
-        for (const piece of pieces) await distribute(piece, target, peers, own ? () => {} : place);
+        const isNarrow = isBfloat16(target) || (values instanceof Uint16Array && !source.isQuantized);
+        const output = floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isNarrow);
+        const pieces = await convert(source, values, first, output, run);
+        for (const piece of pieces) await distribute({ ...piece, ranks }, target, peers, values === placed ? noop : place);
       }
       done++;
       onProgress?.(done / reads.length);
     }
   });
 }
+
+const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
@@ -121,7 +126,7 @@ function placeOf(source: SourceTensor, target: HostTensor, { first, end }: Eleme
   return target.data.subarray(first - held.first, end - held.first);
 }
 
-/** The pieces that the stored `values` from `first` on become. They are views of `data`. */
+/** The pieces that the stored `values` from `first` on become. They are views of `values` or of `data`. */
 async function convert(
   source: SourceTensor,
   values: Floats,
@@ -139,6 +144,7 @@ async function convert(
   }
   const result = data.subarray(0, values.length);
   if (!transposed) {
+    if (values.BYTES_PER_ELEMENT === data.BYTES_PER_ELEMENT) return [pieceOf(name, values, { first })];
     await run({ kind: 'convert', values }, output);
     return [pieceOf(name, result, { first })];
   }

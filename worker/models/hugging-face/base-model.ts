@@ -10,6 +10,7 @@ import { drainConcurrently, hashFile, poolFor } from '../../checkpoint/tasks/poo
 import { elementsOf } from '../../engine/tensor.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
+import { verifiedDigestOf } from '../../io/hub/cache.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
@@ -65,6 +66,8 @@ interface OpenedFile extends ReadableFile {
   path: string;
   /** Changes if the file is written. Undefined if that cannot be told. */
   version: string | undefined;
+  /** Known if the file is unchanged since its download from the Hub was verified. */
+  sha256: string | undefined;
 }
 
 /** Opens a file in the first storage that has it. */
@@ -75,7 +78,9 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
     const file = await openFile(target, storage);
     if (!file.ok) continue;
     const modifiedMs = (await storage.stat(target))?.modifiedMs;
-    return { ...file, path, version: modifiedMs ? JSON.stringify([target, file.bytes, modifiedMs]) : undefined };
+    const version = modifiedMs ? JSON.stringify([target, file.bytes, modifiedMs]) : undefined;
+    const sha256 = storage === defaultStorage && !isS3(target) ? verifiedDigestOf(target) : undefined;
+    return { ...file, path, version, sha256 };
   }
   return undefined;
 }
@@ -86,7 +91,7 @@ const knownDigests = new Map<string | undefined, string>();
 const minConcurrentFiles = 4;
 
 async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
-  const digests = new Map(files.map((file) => [file, knownDigests.get(file.version)]));
+  const digests = new Map(files.map((file) => [file, file.sha256 ?? knownDigests.get(file.version)]));
   const unknown = files.filter((file) => digests.get(file) === undefined);
   const totalBytes = unknown.reduce((sum, { bytes }) => sum + bytes, 0);
   let bytes = 0;

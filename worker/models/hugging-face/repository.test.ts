@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, utimesSync } from 'node:fs';
+import { createHash, randomBytes } from 'node:crypto';
+import { appendFileSync, realpathSync, writeFileSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, utimesSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { extname, join } from 'node:path';
 import { configVariable } from '@hayate/crds/worker-config.ts';
+import * as fc from 'fast-check';
 import { override } from '../../engine/override.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import type { Env } from '../../io/hub/cache.ts';
-import { type DownloadProgress, openRepository } from './repository.ts';
+import { type Env, verifiedDigestOf } from '../../io/hub/cache.ts';
+import { type DownloadProgress, openRepository, planDownloads } from './repository.ts';
 import { fixture } from './testing/fine-tune.ts';
 import { commit, HubServer } from './testing/hub-server.ts';
 
@@ -118,6 +120,30 @@ describe('a model on the Hugging Face Hub', function () {
     assert.deepEqual([server.downloads, readdirSync(cached('blobs')).length], [['config.json'], 1]);
   });
 
+  it('has its weights downloaded by one of them, and hashed only then', async () => {
+    const [path] = await Promise.all([download(), download(), download()]);
+    assert.deepEqual(server.downloads, ['model.safetensors']);
+    const blob = realpathSync(path);
+    assert.equal(verifiedDigestOf(blob), createHash('sha256').update(weights).digest('hex'));
+    appendFileSync(blob, '!');
+    assert.equal(verifiedDigestOf(blob), undefined);
+  });
+
+  for (const acceptsRanges of [true, false])
+    it(`has a large file downloaded over ${acceptsRanges ? 'several connections' : 'one, without ranges'}`, async () => {
+      const large = new HubServer(env.HF_HOME);
+      using _ = { [Symbol.dispose]: () => large.close() };
+      large.acceptsRanges = acceptsRanges;
+      const content = randomBytes(97 << 20);
+      writeFileSync(join(env.HF_HOME, 'model.safetensors'), content);
+      const repository = await open({ HF_ENDPOINT: await large.listen(), HF_HUB_CACHE: `${env.HF_HOME}-cache` });
+      using _cache = { [Symbol.dispose]: () => rmSync(`${env.HF_HOME}-cache`, { recursive: true }) };
+      const [path] = await repository.fetch(['model.safetensors']);
+      assert.ok(readFileSync(path!).equals(content));
+      // One request finds out whether the server accepts ranges.
+      assert.equal(large.ranges.length + large.downloads.length, 1 + (acceptsRanges ? 3 : 1));
+    });
+
   it('never caches a corrupt download', async () => {
     server.fault = (content, response) => response.end(content.fill(7, 3000, 3004));
     await assert.rejects(download(), /model.safetensors has a wrong checksum/);
@@ -132,10 +158,28 @@ describe('a model on the Hugging Face Hub', function () {
       await fetch(['model.safetensors'], () => process.kill(process.pid, 'SIGKILL'));`;
     const child = spawn(process.execPath, ['--input-type=module', '-e', script], { env });
     assert.deepEqual(await once(child, 'exit'), [null, 'SIGKILL']);
-    const [partial = ''] = readdirSync(cached('blobs'));
-    assert.match(partial, /\.incomplete$/);
-    utimesSync(cached('blobs', partial), 0, 0);
+    const remains = readdirSync(cached('blobs'));
+    assert.deepEqual(remains.map(extname).sort(), ['.incomplete', '.lock']);
+    for (const name of remains) utimesSync(cached('blobs', name), 0, 0);
     await download();
     assert.equal(readdirSync(cached('blobs')).length, 1);
+  });
+});
+
+describe('planDownloads', () => {
+  it('gives a pod several connections for each process but at most 48, for any number of large files and of processes', () => {
+    const counts = [fc.integer({ min: 1, max: 200 }), fc.constantFrom(1, 2, 4, 8)] as const;
+    const property = fc.property(...counts, (fileCount, count) => {
+      const files = Array.from({ length: fileCount }, (_, name) => ({ name, bytes: 5e9 }));
+      const connections = new Map<number, number>();
+      for (let index = 0; index < count; index++) {
+        const { filesAtOnce, downloads } = planDownloads(files, { index, count });
+        assert.equal(new Set(downloads.map(({ file }) => file)).size, fileCount);
+        for (const each of downloads.slice(0, filesAtOnce)) connections.set(each.file.name, each.connections);
+      }
+      const total = connections.values().reduce((sum, each) => sum + each);
+      assert.ok(total >= Math.min(16, 5 * Math.min(count, fileCount)) && total <= 48, `${total} connections`);
+    });
+    fc.assert(property, { examples: [[16, 8]] });
   });
 });

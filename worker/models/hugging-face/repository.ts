@@ -1,9 +1,12 @@
 import { readdirSync, type Stats, statSync } from 'node:fs';
 import { basename, isAbsolute, join, resolve } from 'node:path';
 import type { ReadableFile } from '../../checkpoint/file.ts';
+import { wholeTensor } from '../../checkpoint/shards.ts';
+import { drainConcurrently } from '../../checkpoint/tasks/pool.ts';
 import { asUnavailable, DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
+import type { Shard } from '../../graph/saved-model.ts';
 import { type Env, HubCache } from '../../io/hub/cache.ts';
 import { HubClient } from '../../io/hub/client.ts';
 import { openPinned, pinRevision } from '../../io/hub/revisions.ts';
@@ -25,8 +28,11 @@ export interface Repository {
   weightsDigest?: string;
   /** Set if the Hub is unavailable or refuses the commit, so that `names` has only the cached files. */
   unavailable?: Error;
-  /** Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe. */
-  fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void) => Promise<string[]>;
+  /**
+   * Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe.
+   * @param share this process among those that fetch the same files into one cache. Default: the only one
+   */
+  fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void, share?: Shard) => Promise<string[]>;
   /** Opens a file that `fetch` would have to download, for reading ranges of it. Undefined for any other file. */
   openRemote?: (name: string) => ReadableFile | undefined;
 }
@@ -35,8 +41,25 @@ const invalid = (message: string, cause?: unknown) => new ProgramError('badWeigh
 
 export const isWeights = (name: string) => name.endsWith('.safetensors');
 
-/** One connection to a CDN does not fill the link of a GPU node. */
-const maxConcurrentDownloads = 4;
+/** One connection to a CDN carries about 0.09 GB/s, so this many fill a link of 25 Gbit/s. */
+const connectionsPerPod = 32;
+/** One thread does not decrypt and write more than these connections carry. */
+const maxConnectionsPerProcess = 8;
+const minBytesPerConnection = 32 << 20;
+
+/**
+ * How one of the processes of a pod downloads files. Each begins with other files, and then waits for those that the
+ * others are downloading.
+ */
+export function planDownloads<File extends { bytes: number }>(files: readonly File[], { index, count }: Shard) {
+  const first = Math.floor((index * files.length) / count);
+  const ofProcess = Math.min(maxConnectionsPerProcess, Math.ceil(connectionsPerPod / Math.min(count, files.length)));
+  const filesAtOnce = Math.min(ofProcess, Math.ceil(files.length / count));
+  const connectionsFor = ({ bytes }: File) =>
+    Math.max(1, Math.min(Math.floor(ofProcess / filesAtOnce), Math.floor(bytes / minBytesPerConnection)));
+  const ordered = [...files.slice(first), ...files.slice(0, first)];
+  return { filesAtOnce, downloads: ordered.map((file) => ({ file, connections: connectionsFor(file) })) };
+}
 
 /** All files but the weights are read into memory, and most are stored in every checkpoint. */
 export function maxBytesOf(name: string): number {
@@ -109,7 +132,7 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   });
   if (listing instanceof Error) return openCached(model, cache, revision, listing);
   const { commit, files } = listing;
-  const fetch: Repository['fetch'] = async (names, onProgress) => {
+  const fetch: Repository['fetch'] = async (names, onProgress, share = wholeTensor) => {
     const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
     for (const file of missing) checkSize(`${model}/${file.name}`, file.bytes);
     const totalBytes = missing.reduce((sum, file) => sum + file.bytes, 0);
@@ -118,12 +141,18 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
       bytes += received;
       onProgress?.({ bytes, totalBytes });
     };
-    const queue = missing.values();
-    const download = async () => {
-      for (const file of queue) await cache.add(commit, file, client.download(commit, file.name, onBytes));
-    };
-    await Promise.all(Array.from({ length: names.every(isWeights) ? maxConcurrentDownloads : 1 }, download));
-    if (bytes < totalBytes) onBytes(totalBytes - bytes);
+    const { filesAtOnce, downloads } = planDownloads(missing, share);
+    await drainConcurrently(downloads, filesAtOnce, async (queue) => {
+      for (const { file, connections } of queue) {
+        let isOwn = false;
+        const download = (path: string) => {
+          isOwn = true;
+          return client.download(commit, file, path, { connections, onBytes });
+        };
+        await cache.add(commit, file, download, () => onBytes(0));
+        if (!isOwn) onBytes(file.bytes);
+      }
+    });
     await cache.setCommit(revision, commit);
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };

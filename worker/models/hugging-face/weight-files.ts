@@ -4,6 +4,7 @@ import { z } from 'zod';
 import { elementsOf } from '../../engine/tensor.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError } from '../../errors/program-error.ts';
+import type { Shard } from '../../graph/saved-model.ts';
 import { HubCache } from '../../io/hub/cache.ts';
 import { askRank0 } from '../../io/hub/rank0.ts';
 import { readConfined } from '../../io/local-files.ts';
@@ -65,14 +66,15 @@ async function shardsOf(repository: Repository, kind: WeightsKind): Promise<stri
   return shards;
 }
 
-/** Downloads the files of the weights unless they are cached, and returns their paths. */
+/** Downloads the files of the weights unless they are cached, and returns their paths. See `Repository.fetch`. */
 export async function fetchWeights(
   { name, commit }: ModelLocation,
   onProgress?: (progress: DownloadProgress) => void,
   kind: WeightsKind = 'model',
+  share?: Shard,
 ): Promise<string[]> {
   const repository = await openModelFiles(name, commit);
-  return await repository.fetch(await shardsOf(repository, kind), onProgress);
+  return await repository.fetch(await shardsOf(repository, kind), onProgress, share);
 }
 
 /** Like {@link fetchWeights}, for some of the files. */
@@ -143,10 +145,13 @@ export async function listWeights(repository: Repository, kind: WeightsKind): Pr
   }
 }
 
+/** What {@link listWeights} asks rank 0 about. */
+export const parseListRequest = (request: string) => JSON.parse(request) as ModelLocation & { kind: WeightsKind };
+
 /** Rank 0's part of {@link listWeights}. Returns problems instead of throwing, so that all ranks report the same. */
 export async function answerListWeights(request: string): Promise<string> {
   try {
-    const { kind, ...location } = JSON.parse(request) as ModelLocation & { kind: WeightsKind };
+    const { kind, ...location } = parseListRequest(request);
     return JSON.stringify(await readListing(location, kind, () => openModelFiles(location.name, location.commit)));
   } catch (error) {
     const isRetryable = error instanceof DataUnavailableError || isRetryableStorageError(error);

@@ -1,3 +1,4 @@
+import type { ReadingShare } from '../../checkpoint/pieces.ts';
 import { wholeTensor } from '../../checkpoint/shards.ts';
 import { chunkBytes, type StateLayout, totalBytes } from '../../checkpoint/state-buffer.ts';
 import type { CompiledTraining } from '../../compile/build.ts';
@@ -16,8 +17,8 @@ export interface ReadBaseRequest {
   state: StateLayout<HostTensor>;
   /** The weights of all rounds. */
   names: readonly string[];
-  /** Set for shards. This rank then reads its share, and sends the others their parts of it. */
-  sharing?: { receivers: PieceReceivers; reader: Shard } | undefined;
+  /** If set, this rank reads only its share, and sends the others their parts of it. */
+  sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
 }
 
 /** The compute thread's part in loading the weights of the base model. See rank/state/base-model.ts. */
@@ -40,12 +41,14 @@ export class BaseWeights {
     const { model, initializers } = this.#training;
     const all = (this.#sources ??= await this.#match(new Set(names)));
     const sources = targets.map(({ name }) => all.get(name)!);
-    // The compute threads of other jobs start without loading gRPC.
+    // The transport loads gRPC, which the compute threads of other jobs do without.
     if (sharing)
       this.#peers ??= new (await import('../../membership/transfer/pieces.ts')).PieceSender(sharing.receivers);
     const series = { totalBytes: totalBytes(initializers.frozen!), buffers: this.#buffers };
     try {
-      await loadReads(readsOf(sources, sharing?.reader ?? wholeTensor), { targets, peers: this.#peers, series });
+      const reads = readsOf(sources, sharing?.reader ?? wholeTensor);
+      const forRanks = reads.map((read) => ({ ...read, ranks: sharing?.ranks }));
+      await loadReads(forRanks, { targets, peers: this.#peers, series });
     } catch (cause) {
       throw cause instanceof AllReduceError ? cause : weightsError(model.pretrained!.source!.name, cause);
     }

@@ -1,5 +1,6 @@
 import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
+import type { ReadingShare } from '../../checkpoint/pieces.ts';
 import { replicated, wholeTensor } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors } from '../../checkpoint/state-buffer.ts';
@@ -7,7 +8,6 @@ import type { TracedTraining } from '../../compile/build.ts';
 import { initializeState } from '../../compile/initial-state.ts';
 import { AllReduceError } from '../../errors/all-reduce-error.ts';
 import { ProgramError } from '../../errors/program-error.ts';
-import type { Shard } from '../../graph/saved-model.ts';
 import type { PieceReceivers } from '../../membership/transfer/pieces.ts';
 import { isPoorMatch, listNames, type MatchSummary, matchMessages } from '../../models/files/initial-weights.ts';
 import { weightsError } from '../../models/files/read-weights.ts';
@@ -30,8 +30,8 @@ export interface InitializeRequest {
 interface Sharing {
   /** Set if weights are sharded. This rank then sends the others their parts of what it reads. */
   receivers?: PieceReceivers | undefined;
-  /** This rank's place among those that read the sharded weights. Default: the only one. */
-  reader?: Shard;
+  /** This rank's part in reading the sharded weights. Default: all of them, for all ranks. */
+  share?: ReadingShare | undefined;
 }
 
 export interface Initialized {
@@ -74,16 +74,20 @@ export async function initialize(
 async function readShare(
   sources: readonly SourceTensor[],
   state: TrainingState,
-  { receivers, reader = wholeTensor }: Sharing,
+  { receivers, share }: Sharing,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
   // The compute threads of other jobs start without loading gRPC.
   using peers = receivers && new (await import('../../membership/transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
-  const { whole = [], shared = [] } = Object.groupBy(sources, ({ name, isOfBaseModel }) =>
-    !peers || names.has(name) || isOfBaseModel ? 'whole' : 'shared',
+  const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
+    !peers || names.has(name) ? 'whole' : 'shared',
   );
-  const reads = [...(reader.index > 0 ? [] : planReads(whole, wholeTensor)), ...planReads(shared, reader)];
-  await loadReads(reads, { targets, peers }, onProgress);
+  // Reading these may download a model, which only rank 0 should do.
+  const { ofRank0 = [], divided = [] } = Object.groupBy(shared, (each) => (each.isOfBaseModel ? 'ofRank0' : 'divided'));
+  const reads = planReads(divided, share?.reader ?? wholeTensor).map((read) => ({ ...read, ranks: share?.ranks }));
+  const isRank0 = (receivers?.rank ?? 0) === 0;
+  const ownReads = isRank0 ? planReads([...whole, ...ofRank0], wholeTensor) : [];
+  await loadReads([...ownReads, ...reads], { targets, peers }, onProgress);
 }

@@ -51,7 +51,7 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
       areLocal: rank === 1,
     } as unknown as PretrainedFiles;
     const initialize = async ({ initialWeights }: InitializeRequest) => {
-      reads.set(rank, initialWeights?.reader?.index);
+      reads.set(rank, initialWeights?.share?.reader.index);
       return { kind: 'initialized' } as const;
     };
     const attempt = {
@@ -87,9 +87,10 @@ async function load(shards: number, { isNewJob = true, survivor = -1, withOtherW
 }
 
 describe('pretrained weights while rank 0 compiles', () => {
-  it('are read by all ranks together if they are sharded, each into its own shard', async () => {
+  it('are read by the ranks of each copy together if they are sharded', async () => {
     const { reads, haveLoaded } = await load(2);
-    assert.deepEqual(reads, ranks);
+    assert.deepEqual(reads, [0, 1, 0, 1]);
+    assert.deepEqual((await load(4)).reads, ranks);
     assert.deepEqual(await haveLoaded(2), [true, true, true, true]);
   });
 

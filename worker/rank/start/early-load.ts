@@ -1,10 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, hasShardedWeights, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import { type Attempt, reportProgress } from '../attempt.ts';
 import type { Group } from '../group/group.ts';
+import type { Downloads } from '../state/downloads.ts';
 import { initializeWeights, PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
 import { exchangePieces } from '../state/shard-group.ts';
 
@@ -21,18 +23,24 @@ export interface PreparedWeights {
   loading: Promise<LoadedState | undefined>;
 }
 
+/** Reports the progress of a transfer, and cancels the transfer once the attempt has failed. */
+export function transferReporter(attempt: Attempt, group: Group): (download: Transfer) => void {
+  return (download) => {
+    if (attempt.failure.hasFailed) throw new Error('the attempt has ended');
+    reportProgress(attempt, group, { download });
+  };
+}
+
 /** Starts to download and load the model's pretrained weights. Resolves once it is known whether it has any. */
 export async function prepareWeights(
   attempt: Attempt,
   group: Group,
+  downloads: Downloads,
   building: Promise<BuildSummary>,
 ): Promise<PreparedWeights> {
   const { compute, failure } = attempt;
   const weights = await failure.race(Promise.race([compute.pretrained, building.then(() => undefined)]));
-  const pretrained = new PretrainedFiles(attempt, weights, (download) => {
-    if (failure.hasFailed) throw new Error('the attempt has ended');
-    reportProgress(attempt, group, { download });
-  });
+  const pretrained = new PretrainedFiles(attempt, weights, downloads, transferReporter(attempt, group));
   if (weights !== undefined) pretrained.prefetch().catch(failure.fail);
   return { pretrained, loading: failure.watch(loadEarly(attempt, group, pretrained, building)) };
 }

@@ -35,7 +35,7 @@ import { diagnose } from '../fabric/diagnosis.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import { withNewestSnapshot } from '../rollback.ts';
-import { identifyBaseFiles, loadBaseModel } from '../state/base-model.ts';
+import { identifyBaseFiles, loadBaseModel, readsBaseInEachPod } from '../state/base-model.ts';
 import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
@@ -89,7 +89,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   const onDownload = (download: Transfer) => reportProgress(attempt, group, { download });
   const count = shardCount(layout);
   telemetry.enter('downloading');
-  if (pretrained.isDownloading) await pretrained.fetch();
+  if (!readsBaseInEachPod(parts.build, backend, config)) pretrained.downloads.cancelInOtherPods();
+  if (await pretrained.downloads.isNewJob()) await pretrained.downloads.settled();
   telemetry.enter('loading');
   const loaded = await parts.loading;
   telemetry.enter('connecting');
@@ -147,6 +148,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
       retained,
       shards,
       broadcast: backend.broadcast,
+      telemetry,
       onProgress: (progress) => reportProgress(attempt, group, progress),
     },
     restored,

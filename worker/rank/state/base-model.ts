@@ -1,21 +1,24 @@
+import { realpath } from 'node:fs/promises';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange, type JobIdentity } from '../../checkpoint/identity.ts';
-import { distribute, pieceOf } from '../../checkpoint/pieces.ts';
+import { planReading, ranksPerCopy } from '../../checkpoint/pieces.ts';
 import { wholeTensor } from '../../checkpoint/shards.ts';
 import { specOf } from '../../checkpoint/state-buffer.ts';
-import { drainConcurrently, runTasks } from '../../checkpoint/tasks/pool.ts';
 import { type BaseWeight, planRounds, stagedBytes, stagedIn, stagingBytes } from '../../compile/base-weights.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
+import { digestOf } from '../../data/opened-inputs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import type { HostTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { isS3 } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';
 import type { Retained } from '../group/retained.ts';
+import type { Telemetry } from '../telemetry/telemetry.ts';
 import { isLocal, type PretrainedFiles } from './initial-weights.ts';
 import { type Restored, refusal, resumeAdvice } from './restore.ts';
 import { exchangePieces, type PieceExchange } from './shard-group.ts';
@@ -35,6 +38,7 @@ interface Parts {
   shards: PieceExchange | undefined;
   /** That of NCCL. */
   broadcast: ComputeLink['broadcast'] | undefined;
+  telemetry: Pick<Telemetry, 'enter'>;
   onProgress: (progress: StartupProgress) => void;
 }
 
@@ -57,6 +61,7 @@ export async function loadBaseModel(
   const isRank0 = context.config.rank === 0;
   const names = isRank0 ? (restored.referenced ?? match?.referenced ?? []) : [];
   const own = { names, isNeeded: names.length > 0 && restored.outcome === undefined, planHash: built.planHash };
+  if (own.isNeeded) await awaitDownloads(parts);
   if (own.isNeeded && restored.referenced !== undefined) await checkBaseFiles(context, pretrained, restored);
   const plans = (await group.member.allGather('base', JSON.stringify(own))).map(
     (text) => JSON.parse(text) as typeof own,
@@ -71,39 +76,56 @@ export async function loadBaseModel(
   return { referenced: weights, held };
 }
 
+async function awaitDownloads({ pretrained, telemetry }: Parts): Promise<void> {
+  telemetry.enter('downloading');
+  await pretrained.downloads.settled();
+  telemetry.enter('loading');
+}
+
 const progressIntervalMs = 1000;
 
+/**
+ * False if one pod's files serve all ranks: because the job has a single copy of the frozen weights across its pods, or
+ * because NCCL broadcasts them, which is faster than reading.
+ */
+export function readsBaseInEachPod(
+  { layout }: Pick<BuildSummary, 'layout'>,
+  { broadcast }: Pick<Partial<Parts>, 'broadcast'>,
+  { processesPerWorker }: Pick<Context['config'], 'processesPerWorker'>,
+): boolean {
+  const ranks = ranksPerCopy(layout.frozen ?? []);
+  return ranks === 1 ? broadcast === undefined : ranks <= processesPerWorker;
+}
+
+/**
+ * On CPUs, a replicated weight counts as one of which each rank holds the only shard. So every weight reaches a rank in
+ * the same way: it is read by the ranks of its copy, or by those of an earlier copy if its pod has no files.
+ */
 async function loadRounds(context: Context, parts: Parts, weights: readonly BaseWeight[]): Promise<void> {
-  const { compute, pretrained, shards, broadcast, onProgress } = parts;
-  const { rank, worldSize } = context.config;
-  const allGather = (value = '') => parts.group.member.allGather('base', value);
-  const { source } = pretrained;
-  const hasFiles = source !== undefined && isLocal(source);
-  const access = await allGather(JSON.stringify({ hasFiles, canRead: hasFiles || isS3(source?.name ?? '') }));
-  const ranks = access.map((text) => JSON.parse(text) as { hasFiles: boolean; canRead: boolean });
-  const readers = ranks.flatMap(({ canRead }, each) => (each === 0 || canRead ? each : []));
-  const reader = { index: readers.indexOf(rank), count: readers.length };
-  // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
-  const allRead = worldSize > 1 && broadcast === undefined && ranks.every((each) => each.hasFiles);
+  const { compute, broadcast, onProgress } = parts;
+  const { rank } = context.config;
+  await awaitDownloads(parts);
+  const canRead = await findReaders(context, parts);
   const names = weights.map(({ name }) => name);
   using open = new DisposableStack();
-  let exchange = shards;
+  let exchange = parts.shards;
 
-  const readShards = async (tensors: HostTensor[]) => {
-    await receiveInto(shards!, tensors);
-    const sharing = { receivers: shards!.receivers, reader };
-    if (reader.index >= 0) await compute.readBase({ state: { tensors }, names, sharing });
-    await allGather();
-  };
-  const readReplicated = async (tensors: HostTensor[]) => {
-    if (rank === 0 || allRead) await compute.readBase({ state: { tensors }, names });
-    if (worldSize === 1) return;
-    // Only the files of rank 0 are verified.
-    const checksums = await allGather(allRead ? String(await runTasks(tensors, () => ({ kind: 'crc32' }))) : '');
-    if (allRead && new Set(checksums).size === 1) return;
-    if (broadcast !== undefined) return await broadcast(tensors);
+  const read = async (tensors: HostTensor[]) => {
+    const copyRanks = ranksPerCopy(tensors);
+    if (copyRanks === 1 && broadcast !== undefined) {
+      if (rank === 0) await compute.readBase({ state: { tensors }, names });
+      return await broadcast(tensors);
+    }
+    if (copyRanks === 1 && canRead.every(Boolean)) return await compute.readBase({ state: { tensors }, names });
     exchange ??= await exchangePieces(context, parts, { tensors: [] }, open);
-    await broadcastPieces(exchange, tensors);
+    const { targets, receivers, allGather } = exchange;
+    const shards = tensors.map((tensor) => ({ shard: wholeTensor, ...tensor }));
+    for (const shard of shards) targets.set(shard.name, shard);
+    // No piece may arrive while a rank still uploads the previous round.
+    await allGather('base', '');
+    const share = planReading(canRead, copyRanks)[rank];
+    if (share) await compute.readBase({ state: { tensors: shards }, names, sharing: { ...share, receivers } });
+    await allGather('base', '');
   };
 
   const rounds = planRounds(weights);
@@ -113,38 +135,52 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
   let doneBytes = 0;
   for (const round of rounds) {
     const tensors = stagedIn(staging, round);
-    await (round[0]!.shard === undefined ? readReplicated(tensors) : readShards(tensors));
+    await read(tensors);
     await compute.uploadBase(tensors);
     doneBytes += bytesOf(round);
     if (performance.now() - reportedMs < progressIntervalMs) continue;
     reportedMs = performance.now();
     onProgress({ loading: { fraction: doneBytes / bytesOf(weights), total: weights.length } });
   }
-  for (const name of names) shards?.targets.delete(name);
+  for (const name of names) exchange?.targets.delete(name);
 }
 
-/** It is a barrier, so that no piece arrives while a rank still uploads the previous round. */
-async function receiveInto({ targets, allGather }: PieceExchange, tensors: readonly HostTensor[]): Promise<void> {
-  for (const tensor of tensors) targets.set(tensor.name, tensor);
-  await allGather('base', '');
+/**
+ * By rank, whether its pod has the same files of the base model as rank 0. Files of the same sizes and times are those
+ * of a shared volume or bucket. Any others are compared by their digests, which a download has already computed.
+ */
+async function findReaders({ config, log }: Context, { pretrained, group }: Parts): Promise<boolean[]> {
+  const { rank, worldSize, processesPerWorker } = config;
+  if (worldSize === processesPerWorker) return Array.from({ length: worldSize }, () => true);
+  const source = pretrained.source!;
+  const isFirstOfPod = rank % processesPerWorker === 0;
+  const hasFiles = rank === 0 || (isFirstOfPod && (isS3(source.name) || isLocal(source)));
+  /** Gathers a digest of what `describe` returns in each pod. It is empty if the pod cannot read its files. */
+  const compare = async (isAsked: boolean, describe: () => Promise<unknown>) => {
+    const own = isAsked ? await describe().then(digestOf, (error: Error) => ignoreUnlessRank0(error)) : '';
+    return await group.member.allGather('base', own);
+  };
+  const ignoreUnlessRank0 = (error: Error) => {
+    if (rank === 0) throw error;
+    log.warn(`this pod cannot read ${source.name}, so other pods send it the weights: ${error.message}`);
+    return '';
+  };
+  const versions = await compare(hasFiles, async () => await versionsOf(await pretrained.paths()));
+  const isOtherCopy = versions.map((version) => version !== '' && version !== versions[0]);
+  const needsDigests = isOtherCopy.includes(true);
+  const digests = needsDigests ? await compare(rank === 0 || isOtherCopy[rank]!, () => pretrained.digests()) : [];
+  const isSame = (first: number) => (isOtherCopy[first] ? digests[first] === digests[0] : versions[first] !== '');
+  if (isOtherCopy[rank] && !isSame(rank))
+    log.warn(`the files of ${source.name} in this pod differ from those of rank 0, whose weights all ranks use`);
+  return Array.from({ length: worldSize }, (_, each) => isSame(each - (each % processesPerWorker)));
 }
 
-/** Overwrites the tensors with those of rank 0. Every rank holds the only shard of each, so it gets all values. */
-async function broadcastPieces(exchange: PieceExchange, tensors: readonly HostTensor[]): Promise<void> {
-  const { peers, allGather } = exchange;
-  const targets = tensors.map((tensor) => ({ ...tensor, shard: wholeTensor }));
-  await receiveInto(exchange, targets);
-  const send = (target: HostTensor) =>
-    distribute(pieceOf(target.name, target.data, { first: 0 }), target, peers, () => {});
-  if (peers.rank === 0)
-    await drainConcurrently(targets, concurrentSends, async (queue) => {
-      for (const target of queue) await send(target);
-    });
-  await allGather('base', '');
+async function versionsOf(paths: readonly string[]): Promise<unknown[]> {
+  return await Array.fromAsync(paths, async (path) => {
+    const { bytes, modifiedMs } = (await defaultStorage.stat(isS3(path) ? path : await realpath(path))) ?? {};
+    return [bytes, modifiedMs];
+  });
 }
-
-/** Each waits for the last hop of one message before it sends the next. */
-const concurrentSends = 8;
 
 /**
  * The digests of the base model's files that the job depends on, for the identity in its checkpoints. Only rank 0

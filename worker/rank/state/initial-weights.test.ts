@@ -7,6 +7,7 @@ import { openRepository } from '../../models/hugging-face/repository.ts';
 import { fixture } from '../../models/hugging-face/testing/fine-tune.ts';
 import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
 import type { Context } from '../context.ts';
+import { Downloads } from './downloads.ts';
 import { PretrainedFiles } from './initial-weights.ts';
 
 describe('the files of a model on the Hub', () => {
@@ -22,11 +23,17 @@ describe('the files of a model on the Hub', () => {
     hub.close();
     rmSync(folder, { recursive: true });
   });
-  async function prefetch(rank: number, checkpoint = {}) {
-    const config = { rank, job: { uid: 'u' }, checkpoint: { directory: folder, ...checkpoint } };
+  let jobState = '';
+  /** Ranks other than 0 get the answer that rank 0 gave last. */
+  async function prefetch(rank: number, checkpoint = {}, { isReferenced = false, sharding = 'Auto' } = {}) {
+    const job = { rank, processesPerWorker: 1, job: { uid: 'u', namespace: 'default', name: 'job' }, memory: { sharding } };
+    const config = { ...job, checkpoint: { directory: folder, ...checkpoint }, training: { steps: 1 } };
     const context = { config, environment: {}, stopping: new AbortController().signal } as Context;
-    const files = new PretrainedFiles(context, weights, () => {});
+    const downloads = new Downloads(context, () => {});
+    await downloads.begin({ allGather: async (_, own) => [(jobState = own || jobState)] });
+    const files = new PretrainedFiles(context, { ...weights, isReferenced }, downloads, () => {});
     await files.prefetch();
+    await downloads.settled();
     return files;
   }
   const downloaded = () => hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
@@ -36,6 +43,7 @@ describe('the files of a model on the Hub', () => {
   });
 
   it('are downloaded once, by rank 0, and read by the ranks that have its cache and need them', async () => {
+    jobState = JSON.stringify({ isNew: true });
     const peer = await prefetch(1);
     assert.deepEqual(downloaded(), []);
     await prefetch(0);
@@ -46,6 +54,20 @@ describe('the files of a model on the Hub', () => {
     assert.equal(peer.canShareReading(files, stateOf('adapter')), false);
     process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
     assert.equal(peer.canShareReading(files, stateOf('w')), false);
+  });
+
+  it('are downloaded by the other pods too if they have a copy of the frozen weights', async () => {
+    jobState = JSON.stringify({ isNew: true });
+    await prefetch(1, {}, { isReferenced: true, sharding: 'Full' });
+    assert.deepEqual(downloaded(), []);
+    await prefetch(1, {}, { isReferenced: true });
+    assert.equal(downloaded().length, 2);
+  });
+
+  it('are downloaded from the start of a restart whose checkpoint refers to them', async () => {
+    jobState = JSON.stringify({ isNew: false, referenced: weights.source });
+    await prefetch(1);
+    assert.equal(downloaded().length, 2);
   });
 
   it('are not downloaded by a job that resumes, until it asks for them', async () => {

@@ -3,7 +3,7 @@ import { basename, dirname, resolve } from 'node:path';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { type EarlierModelRequest, jobIn, modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { type BaseFile, baseFileChange } from '../../checkpoint/identity.ts';
-import { listCheckpoints } from '../../checkpoint/job-directory.ts';
+import { planReading, ranksPerCopy } from '../../checkpoint/pieces.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, hasShardedWeights } from '../../checkpoint/state-buffer.ts';
@@ -17,7 +17,7 @@ import { shardNamesOf } from '../../models/files/read-weights.ts';
 import { digestBaseFiles } from '../../models/hugging-face/base-model.ts';
 import { parseJson } from '../../models/hugging-face/config.ts';
 import { type DownloadProgress, maxBytesOf } from '../../models/hugging-face/repository.ts';
-import { fetchFiles, fetchWeights, weightsFiles } from '../../models/hugging-face/weight-files.ts';
+import { fetchFiles, fetchWeights, type WeightsKind, weightsFiles } from '../../models/hugging-face/weight-files.ts';
 import { failureOf } from '../../program/classify.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { moduleFile } from '../../program/load.ts';
@@ -27,7 +27,7 @@ import type { ComputeLink } from '../compute/link.ts';
 import type { PretrainedWeights } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
-import { jobStorage } from './job-storage.ts';
+import type { Downloads } from './downloads.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
@@ -37,35 +37,44 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
 }
 
 /**
- * The files of a Hugging Face model. Only rank 0 downloads them, whole, so that they are verified and cached. It does
- * so on the main thread, while the compute thread plans and compiles.
+ * The files of a Hugging Face model. Those on the Hub are downloaded whole, so that they are verified and cached. The
+ * main thread does so while the compute thread plans and compiles.
  */
 export class PretrainedFiles {
+  readonly downloads: Downloads;
   readonly #context: Context;
   readonly #onProgress: (progress: DownloadProgress) => void;
   readonly #weights: PretrainedWeights | undefined;
-  #files: Promise<CachedFile[][]> | undefined;
-  #isNewJob: Promise<boolean> | undefined;
   #paths: Promise<string[]> | undefined;
   #digests: Promise<BaseFile[]> | undefined;
   #digestsOfCopies: Promise<BaseFile[]> | undefined;
 
-  /** @param onProgress may throw to cancel the download */
+  /** @param onProgress may throw to cancel the hashing */
   constructor(
     context: Context,
     weights: PretrainedWeights | undefined,
+    downloads: Downloads,
     onProgress: (progress: DownloadProgress) => void,
   ) {
     this.#context = context;
     this.#weights = weights;
+    this.downloads = downloads;
     this.#onProgress = onProgress;
   }
 
-  /** Downloads them unless the job has a checkpoint, which may not need them. Throws WorkerError or StorageError. */
+  /**
+   * For a new job, begins the downloads that have not begun, and on rank 0 hashes the files. A job that has a
+   * checkpoint may not need them.
+   * @throws WorkerError or StorageError
+   */
   async prefetch(): Promise<void> {
     const { config } = this.#context;
-    if (config.rank > 0 || !(await this.fetchIfNewJob()) || onlyEvaluates(config)) return;
-    await (this.isReferenced ? this.digests() : this.digestsOfCopies());
+    if (!(await this.downloads.isNewJob())) return;
+    for (const { location, kind } of this.#onHub) await this.downloads.prefetchInitialWeights(location, kind);
+    if (this.isReferenced) this.downloads.prefetchBaseModel(this.source!);
+    if (config.rank > 0) return;
+    await this.fetch();
+    if (!onlyEvaluates(config)) await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }
 
   /** On rank 0: throws WorkerError if the model is an adapter that was trained on other weights than its base has. */
@@ -93,13 +102,19 @@ export class PretrainedFiles {
     return !`${this.#weights.source.name}/`.startsWith(`${exported}/`);
   }
 
+  /** Downloads the files of the base model unless they are at hand, and returns their paths. Throws WorkerError. */
+  paths(): Promise<string[]> {
+    const source = this.source!;
+    this.#paths ??= source.commit === undefined ? fetchWeights(source) : this.downloads.fetch(source, 'model');
+    return this.#paths.catch(throwAsWorkerError);
+  }
+
   /**
-   * On rank 0: downloads and hashes the files of the base model. Call it both before and after they are read.
+   * Downloads and hashes the files of the base model. Rank 0 calls it both before and after they are read.
    * @throws WorkerError; or StorageError, also if they have changed since the first call
    */
   async digests(): Promise<BaseFile[]> {
-    this.#paths ??= this.fetch().then(() => fetchWeights(this.source!).catch(throwAsWorkerError));
-    const paths = await this.#paths;
+    const paths = await this.paths();
     const digest = () => digestBaseFiles(paths, this.#onProgress).catch(throwAsWorkerError);
     const first = await (this.#digests ??= digest());
     const change = baseFileChange(first, await digest());
@@ -121,12 +136,9 @@ export class PretrainedFiles {
 
   /** On rank 0: whether the job starts from these files. If so, it waits for their download. */
   async fetchIfNewJob(): Promise<boolean> {
-    const { job, checkpoint } = this.#context.config;
-    if (checkpoint.resumeFrom !== undefined) return false;
-    const own = { directory: checkpointDirectory(this.#context), jobUid: job.uid };
-    this.#isNewJob ??= listCheckpoints(own, jobStorage(this.#context)).then(({ length }) => length === 0);
-    if (await this.#isNewJob) await this.fetch();
-    return await this.#isNewJob;
+    const isNewJob = await this.downloads.isNewJob();
+    if (isNewJob) await this.fetch();
+    return isNewJob;
   }
 
   /** Whether this rank can read all weights without rank 0. */
@@ -135,20 +147,13 @@ export class PretrainedFiles {
     return source !== undefined && source.adapter === undefined && isLocal(source);
   }
 
-  /** Whether {@link prefetch} has begun a download, which may have ended since. */
-  get isDownloading(): boolean {
-    return this.#files !== undefined;
-  }
-
   /** On rank 0: resolves once the files from the Hub are in its cache. Throws WorkerError. */
   async fetch(): Promise<CachedFile[]> {
-    const fetchAll = async (location: ModelLocation) => {
-      const kind = location === this.#weights?.source.adapter ? 'adapter' : 'model';
-      const paths = await fetchWeights(location, this.#onProgress, kind);
+    const files = await Array.fromAsync(this.#onHub, async ({ location, kind }) => {
+      const paths = await this.downloads.fetch(location, kind).catch(throwAsWorkerError);
       return paths.map((path) => ({ repository: location.name, commit: location.commit!, name: basename(path) }));
-    };
-    this.#files ??= Array.fromAsync(this.#onHub, fetchAll).catch(throwAsWorkerError);
-    return (await this.#files).flat();
+    });
+    return files.flat();
   }
 
   /** False if this rank cannot read one of the files, or if they have no weight that is sharded, as with LoRA. */
@@ -163,9 +168,13 @@ export class PretrainedFiles {
     return sharded(allTensors(state)).some(({ name }) => names.has(name)) && files.every(isCached) && reachesAdapter;
   }
 
-  get #onHub(): ModelLocation[] {
+  get #onHub(): { location: ModelLocation; kind: WeightsKind }[] {
     const { source } = this.#weights ?? {};
-    return [source, source?.adapter].flatMap((location) => (location?.commit === undefined ? [] : [location]));
+    const all = [
+      { location: source, kind: 'model' },
+      { location: source?.adapter, kind: 'adapter' },
+    ] as const;
+    return all.flatMap(({ location, kind }) => (location?.commit === undefined ? [] : [{ location, kind }]));
   }
 }
 
@@ -216,9 +225,8 @@ export async function initializeWeights(
   const reads =
     rank === 0 ||
     (canReach(source, places.program, group!) && (pretrained?.canShareReading(ofRank0!.files, state) ?? true));
-  const readers = (await allGather(reads)).flatMap((each, at) => (each ? at : []));
-  const reader = { index: readers.indexOf(rank), count: readers.length };
-  const initialWeights = { source, context: places, receivers: group?.receivers, reader };
+  const share = group && planReading(await allGather(reads), ranksPerCopy(allTensors(state)))[rank];
+  const initialWeights = { source, context: places, receivers: group?.receivers, share };
   const request = { state, initialWeights, refersToBase: ofRank0!.refersToBase };
   const { match } = (reads && (await compute.initialize(request))) || {};
   // Until then, the other ranks still write to `state`.

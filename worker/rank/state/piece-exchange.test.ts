@@ -9,7 +9,7 @@ import { PieceSender, servePieces } from '../../membership/transfer/pieces.ts';
 
 const host = '127.0.0.1';
 
-describe('ranks that exchange pieces over gRPC @integration', function () {
+describe('ranks that exchange pieces over TLS @integration', function () {
   this.timeout(60_000);
   let open: AsyncDisposableStack;
   beforeEach(() => {
@@ -48,7 +48,7 @@ describe('ranks that exchange pieces over gRPC @integration', function () {
         timeoutMs: 30_000,
       };
       const peers = open.use(new PieceSender(receivers));
-      servePieces(control.server, 1, (piece) => {
+      servePieces(control, 1, (piece) => {
         faults.onPiece();
         return distribute(piece, target, peers);
       });
@@ -77,11 +77,11 @@ describe('ranks that exchange pieces over gRPC @integration', function () {
     assert.deepEqual(new Set(ranks.map(({ sockets }) => sockets.length)), new Set([6]));
   });
 
-  it('forward pieces of several messages, and connect again if a connection is dropped', async () => {
-    const ranks = await startRanks(5, 1001, 401);
+  it('forward pieces of several frames, and connect again if a connection is dropped', async () => {
+    const ranks = await startRanks(5, 2001, 801);
     ranks[4]!.faults.refusals = 1;
     await Promise.all(ranks.map(({ read }) => read()));
-    assertComplete(ranks, 5 * 1001 * 401);
+    assertComplete(ranks, 5 * 2001 * 801);
   });
 
   it('blame the rank that is killed, and not the one that forwards to it', async () => {

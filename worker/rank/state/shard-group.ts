@@ -93,7 +93,7 @@ export async function exchangePieces(
   const peers = open.use(new PieceSender(receivers));
   const targets = new Map(allTensors(buffer).map((tensor) => [tensor.name, tensor]));
   open.defer(
-    servePieces(control.server, job.attempt, (piece) => {
+    servePieces(control, job.attempt, (piece) => {
       group.coordinator?.restartStartupTimeout();
       return distribute(piece, targets.get(piece.name)!, peers);
     }),

@@ -13,6 +13,7 @@ export class HubServer {
   readonly downloads: string[] = [];
   /** The requests for a range of a file, such as its header. */
   readonly ranges: { name: string; bytes: number }[] = [];
+  acceptsRanges = true;
   /** Makes every request fail with this status, as for a repository that has turned private. */
   status: number | undefined;
   /** Commits that are still served, with the same files, but that no branch points to. */
@@ -64,10 +65,10 @@ export class HubServer {
   #download(name: string, range = '', response: ServerResponse): void {
     const [content, fault] = [readFileSync(join(this.#folder, name)), this.fault];
     this.fault = undefined;
-    // A request for the rest of a file gets all of it, as from a mirror that ignores ranges.
-    const [isPart, first = 0, last = content.length - 1] = /^bytes=(\d+)-(\d+)$/.exec(range) ?? [];
+    const requested = this.acceptsRanges ? /^bytes=(\d+)-(\d+)?$/.exec(range) : undefined;
+    const [isPart, first = 0, last = content.length - 1] = requested ?? [];
     const part = content.subarray(Number(first), Number(last) + 1);
-    if (isPart) this.ranges.push({ name, bytes: part.length });
+    if (requested?.[2] !== undefined) this.ranges.push({ name, bytes: part.length });
     else this.downloads.push(name);
     if (isPart) response.setHeader('content-range', `bytes ${first}-${last}/${content.length}`);
     response.writeHead(isPart ? 206 : 200, { 'content-length': part.length });

@@ -1,0 +1,121 @@
+import { withFile } from '../../checkpoint/file.ts';
+import { listCheckpoints } from '../../checkpoint/job-directory.ts';
+import { readLayout } from '../../checkpoint/tensor-file.ts';
+import type { Member } from '../../membership/member.ts';
+import type { DownloadProgress } from '../../models/hugging-face/repository.ts';
+import { fetchWeights, type WeightsKind } from '../../models/hugging-face/weight-files.ts';
+import type { ModelLocation } from '../../program/pretrained.ts';
+import type { Context } from '../context.ts';
+import { jobStorage } from './job-storage.ts';
+import { checkpointDirectory } from './restore.ts';
+
+/** What rank 0 finds in the job's storage when an attempt begins. */
+interface JobState {
+  /** Whether the job starts from its initial weights. */
+  isNew: boolean;
+  /** The model on the Hub that the newest checkpoint leaves its frozen weights to, if there is one. */
+  referenced?: ModelLocation | undefined;
+}
+
+/**
+ * The downloads of weights from the Hub in one attempt. They begin as soon as it is certain that the job needs the
+ * files, which is usually before the data is tokenized.
+ *
+ * The pod of rank 0 downloads whatever the job starts from. A base model is read again in every attempt, so the other
+ * pods download it too, unless the job has a single copy of it across all pods. The ranks of a pod divide the files.
+ */
+export class Downloads {
+  readonly #context: Context;
+  readonly #onProgress: (progress: DownloadProgress) => void;
+  readonly #state = Promise.withResolvers<JobState>();
+  readonly #started = new Map<string, Promise<string[]>>();
+  #isNeededByOtherPods: boolean;
+
+  /** @param onProgress may throw to cancel the downloads */
+  constructor(context: Context, onProgress: (progress: DownloadProgress) => void) {
+    this.#context = context;
+    this.#onProgress = onProgress;
+    this.#isNeededByOtherPods = context.config.memory.sharding !== 'Full';
+    this.#state.promise.catch(() => {});
+  }
+
+  /** All ranks must call it once they have joined. Throws StorageError. */
+  async begin(member: Pick<Member, 'allGather'>): Promise<void> {
+    const agree = async () => {
+      const own = this.#context.config.rank === 0 ? JSON.stringify(await readJobState(this.#context)) : '';
+      return JSON.parse((await member.allGather('job', own))[0]!) as JobState;
+    };
+    this.#state.resolve(agree());
+    const { referenced } = await this.#state.promise;
+    if (referenced !== undefined) this.prefetchBaseModel(referenced);
+  }
+
+  /** Whether the job starts from its initial weights, and not from a checkpoint. */
+  async isNewJob(): Promise<boolean> {
+    return (await this.#state.promise).isNew;
+  }
+
+  get isInFirstPod(): boolean {
+    const { rank, processesPerWorker } = this.#context.config;
+    return rank < processesPerWorker;
+  }
+
+  /** Resolves once the downloads that have begun and that this pod needs have ended, even if they have failed. */
+  async settled(): Promise<void> {
+    await this.#state.promise;
+    if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
+  }
+
+  /** Call when a thread opens a model. Only a built-in program is certain to start from the weights of that model. */
+  opened(location: ModelLocation, kind: WeightsKind): void {
+    if (this.#context.config.training.program.builtin !== undefined) void this.prefetchInitialWeights(location, kind);
+  }
+
+  /** An error is left to the {@link fetch} that needs the files. */
+  async prefetchInitialWeights(location: ModelLocation, kind: WeightsKind): Promise<void> {
+    const isNeeded = location.commit !== undefined && this.isInFirstPod && (await this.isNewJob().catch(() => false));
+    if (isNeeded) void this.fetch(location, kind);
+  }
+
+  /** Like {@link prefetchInitialWeights}, for frozen weights that checkpoints leave to the files. */
+  prefetchBaseModel(location: ModelLocation): void {
+    if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
+  }
+
+  /** Whether this pod downloads a base model, instead of getting its weights from other pods. */
+  get downloadsBaseModel(): boolean {
+    return this.isInFirstPod || this.#isNeededByOtherPods;
+  }
+
+  /** Call if the plan shows that only the pod of rank 0 reads the base model. */
+  cancelInOtherPods(): void {
+    this.#isNeededByOtherPods = false;
+  }
+
+  /** Resolves to the paths of the files. Throws ProgramError. */
+  fetch({ name, commit }: ModelLocation, kind: WeightsKind): Promise<string[]> {
+    const key = JSON.stringify([name, commit, kind]);
+    if (this.#started.has(key)) return this.#started.get(key)!;
+    const { rank, processesPerWorker } = this.#context.config;
+    const onProgress = (progress: DownloadProgress) => {
+      if (!this.downloadsBaseModel) throw new Error('this pod does not need the files');
+      this.#onProgress(progress);
+    };
+    const share = { index: rank % processesPerWorker, count: processesPerWorker };
+    const download = fetchWeights({ name, commit }, onProgress, kind, share);
+    download.catch(() => {});
+    this.#started.set(key, download);
+    return download;
+  }
+}
+
+async function readJobState(context: Context): Promise<JobState> {
+  const { job, checkpoint } = context.config;
+  const storage = jobStorage(context);
+  const files = await listCheckpoints({ directory: checkpointDirectory(context), jobUid: job.uid }, storage);
+  const [newest] = files.toSorted((a, b) => b.step - a.step);
+  if (newest === undefined) return { isNew: checkpoint.resumeFrom === undefined };
+  const layout = await withFile(newest.path, storage, readLayout);
+  const source = layout.ok && layout.value.referenced.length > 0 ? layout.value.model?.pretrained?.source : undefined;
+  return { isNew: false, referenced: source && { name: source.name, commit: source.commit } };
+}
