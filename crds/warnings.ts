@@ -19,6 +19,7 @@ export const warningConditions = {
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',
   CompletionsCut: 'WorkerWarning',
+  TokensNotStored: 'WorkerWarning',
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',

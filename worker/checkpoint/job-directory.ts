@@ -10,6 +10,7 @@ import { removeOrphans } from './shard-files.ts';
  *   job.json                       identifies the job, for users and for resumeFrom
  *   frozen-<digest>.safetensors    frozen weights that the base model's files lack, for all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
+ *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/result.json          the result of a finished run

@@ -131,21 +131,21 @@ describe('the data thread @integration', () => {
   it('restarts its timeout whenever tokenizing progresses', async () => {
     const data = `async *data() {
         const { dataScope } = await import('${new URL('./scope.ts', import.meta.url).href}');
-        for (const rows of [1, 2, 2, 2, 3]) dataScope().progress(rows);
+        for (const each of [1, 'waiting', 2, 'reading', 3]) dataScope().progress(each);
         for (;;) yield { x: new Float32Array(2), y: new Int32Array(2) };
       },`;
-    const reported: number[] = [];
-    const onTokenized = (rows: number) => {
+    const reported: unknown[] = [];
+    const onProgress = (rows: number | undefined) => {
       reported.push(rows);
       mock.timers.tick(900);
     };
     mock.timers.enable({ apis: ['setTimeout'] });
     try {
-      await (await open(data, { openMs: 1000, onTokenized })).close();
+      await (await open(data, { openMs: 1000, onProgress })).close();
     } finally {
       mock.timers.reset();
     }
-    assert.deepEqual(reported, [1, 2, 3]);
+    assert.deepEqual(reported, [1, 2, undefined, 3]);
   });
 
   it('reports data that calls process.exit', async () => {

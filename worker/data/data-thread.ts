@@ -7,6 +7,7 @@ import type { FeedSpec } from './batch.ts';
 import type { DataFingerprint } from './fingerprint.ts';
 import type { FromData, OpenRequest, ToData } from './messages.ts';
 import { type BatchQueue, closeQueue, createQueue, type PreparedBatch, readBatches } from './queue.ts';
+import type { DataProgress } from './scope.ts';
 import type { DataShard, DataSource, StepRange } from './source.ts';
 
 export interface DataTimeouts {
@@ -17,8 +18,8 @@ export interface DataTimeouts {
   /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
   warn: (message: string) => void;
-  /** Called every few seconds while tokenizing progresses, which also restarts the timeouts. */
-  onTokenized?: (rows: number) => void;
+  /** Called every few seconds while text is prepared, which also restarts the timeouts. */
+  onProgress?: (tokenizedRows: number | undefined) => void;
 }
 
 /** Prefetches the program's data on a dedicated thread. */
@@ -34,7 +35,6 @@ export class DataThread implements DataSource {
   readonly #queues = new Set<BatchQueue>();
   /** One for each pending read. */
   readonly #restarts = new Set<() => void>();
-  #tokenizedRows: number | undefined;
   #hasExited = false;
   /** Buffer of a drained queue, reused for the next validation pass. */
   #spare: SharedArrayBuffer | undefined;
@@ -130,17 +130,14 @@ export class DataThread implements DataSource {
     }
   }
 
-  /** A rank that waits for another's tokens reports that one's count, even if it is stuck. */
-  #onTokenized(rows: number): void {
-    if (rows === this.#tokenizedRows) return;
-    this.#tokenizedRows = rows;
+  #onProgress(progress: DataProgress): void {
     for (const restart of this.#restarts) restart();
-    this.#timeouts.onTokenized?.(rows);
+    if (progress !== 'waiting') this.#timeouts.onProgress?.(progress === 'reading' ? undefined : progress);
   }
 
   #onMessage(message: FromData): void {
     if (message.kind === 'warning') return this.#timeouts.warn(message.message);
-    if (message.kind === 'tokenizing') return this.#onTokenized(message.rows);
+    if (message.kind === 'progress') return this.#onProgress(message.progress);
     if (message.kind === 'fingerprint') return this.#fingerprint.resolve(message.fingerprint);
     if (message.kind === 'failed') {
       this.#report(new DataError(message.failure));

@@ -5,6 +5,7 @@ import type { ProgramSource } from '../program/load.ts';
 import type { FeedSpec } from './batch.ts';
 import type { DataFingerprint } from './fingerprint.ts';
 import type { BatchQueue } from './queue.ts';
+import type { DataProgress } from './scope.ts';
 import type { DataShard, StepRange } from './source.ts';
 
 /** The `workerData` of the data thread. */
@@ -27,6 +28,6 @@ export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
   /** The response to a message `'fingerprint'`. */
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
-  | { kind: 'tokenizing'; rows: number }
+  | { kind: 'progress'; progress: DataProgress }
   | { kind: 'warning'; message: string }
   | { kind: 'failed'; failure: ComputeFailure };

@@ -22,7 +22,15 @@ export interface Host {
   /** Milliseconds since 1970, comparable with the times of files. */
   clock: () => number;
   cores: number;
+  /** The memory that the container can still use. */
+  availableBytes: () => number;
 }
+
+/**
+ * A number counts the rows that have been tokenized, and `reading` stands for any other progress. `waiting` is no
+ * progress: the data waits for something that has its own timeout.
+ */
+export type DataProgress = number | 'reading' | 'waiting';
 
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
 export interface DataScope {
@@ -31,8 +39,7 @@ export interface DataScope {
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
   warn: (message: string) => void;
-  /** Reports how many rows have been tokenized. */
-  progress: (rows: number) => void;
+  progress: (progress: DataProgress) => void;
   /** One for each text dataset, however often it is opened. */
   summaries: Map<string, DataSummary>;
   /** See {@link sharedAcrossThreads}. */
@@ -54,7 +61,12 @@ export function createScope(
     logged.add(message);
   };
   return {
-    host: { env: process.env, clock: Date.now, cores: availableParallelism() },
+    host: {
+      env: process.env,
+      clock: Date.now,
+      cores: availableParallelism(),
+      availableBytes: () => process.availableMemory(),
+    },
     skip: new SkipBudget(maxSkippedSamples, log).skip,
     warn,
     progress,

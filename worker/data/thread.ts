@@ -30,7 +30,7 @@ async function serveData(): Promise<void> {
     { ...context, parameters },
     {
       warn: (message) => post({ kind: 'warning', message }),
-      progress: (rows) => post({ kind: 'tokenizing', rows }),
+      progress: (progress) => post({ kind: 'progress', progress }),
       pool: { request, limits: loaderLimits(process.env, availableParallelism()) },
     },
   );

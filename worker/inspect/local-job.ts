@@ -8,6 +8,7 @@ import { buildOptionsOf } from '../compile/build.ts';
 import { forEvaluation } from '../compile/evaluation-only.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { ProgramData } from '../data/program-data.ts';
+import type { DataProgress } from '../data/scope.ts';
 import { chooseEngine, xlaSettings } from '../engine/choose-engine.ts';
 import { type Engine, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/xla/paths.ts';
@@ -61,7 +62,8 @@ export async function loadJob({ job: { spec }, env, cwd, onRunning }: DryRun): P
 /** Reads the first batch. Undefined if the data is not on this machine. Throws if it is invalid. */
 export async function openData(run: DryRun, { program, context }: LocalJob): Promise<ProgramData | undefined> {
   run.onRunning('data');
-  const progress = (rows: number) => run.onActivity(`tokenizing the data, ${rows} rows`);
+  const progress = (done: DataProgress) =>
+    run.onActivity(typeof done === 'number' ? `tokenizing the data, ${done} rows` : 'reading the data');
   const data = await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
     if (error instanceof ProgramError && error.code === 'badBatch')
       await unavailableReason(() => Promise.reject(error));

@@ -13,6 +13,7 @@ import {
   type MetricSum,
   type Rejection,
   type Revision,
+  type TokenRequest,
   type ValidationDecision,
   type ValidationReport,
   type Warning,
@@ -49,11 +50,15 @@ export interface CoordinatorOptions {
   describeFolder?: ((name: string) => Promise<string>) | undefined;
   /** See `Member.describeModel`. Must not reject. */
   listWeights?: ((request: string) => Promise<string>) | undefined;
+  /** See `Member.fetchTokens`. */
+  readTokens?: ((range: TokenRange) => Promise<AsyncIterable<Uint8Array> | undefined>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
 /** What a member can ask rank 0 about the files of a model. */
 export type ModelQuestion = 'describeFolder' | 'listWeights';
+
+export type TokenRange = Omit<TokenRequest, 'hello'>;
 
 /** The coordinator's outbound side of a member connection. */
 interface Connection {
@@ -111,6 +116,7 @@ export class Coordinator {
       fetchExecutable: (call) => void this.#fetchExecutable(call),
       describeFolder: (call) => void this.#describeModel('describeFolder', call),
       listWeights: (call) => void this.#describeModel('listWeights', call),
+      fetchTokens: (call) => void this.#fetchTokens(call).catch((error: unknown) => call.emit('error', error)),
       pinRevision: ({ request }, callback) =>
         void this.#pinRevision(request).then((pinned) => callback(null, pinned), callback),
     };
@@ -279,6 +285,14 @@ export class Coordinator {
     if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
     const entry = (await this.#executables.promise).get(call.request.key);
     await stream(call, entry === undefined ? [] : [entry]);
+    call.end();
+  }
+
+  async #fetchTokens(call: FetchCall<TokenRequest>): Promise<void> {
+    call.on('error', () => {});
+    if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'tokens');
+    const chunks = await this.#options.readTokens?.(call.request);
+    for await (const chunk of chunks ?? []) await stream(call, [chunk]);
     call.end();
   }
 

@@ -12,6 +12,7 @@ import {
   type Hello,
   type Rejection,
   type Revision,
+  type TokenRequest,
 } from './generated/control.ts';
 
 /** A member's connection to rank 0. */
@@ -22,6 +23,7 @@ export interface Link {
   /** Empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
   describeModel: (question: ModelQuestion, request: FolderRequest) => Promise<Uint8Array>;
+  fetchTokens: (request: TokenRequest) => Promise<Uint8Array>;
   pinRevision: (request: Revision) => Promise<Revision>;
   close: () => void;
 }
@@ -42,6 +44,7 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
     fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
     describeModel: () => Promise.reject(new Error('rank 0 reads models itself')),
+    fetchTokens: () => Promise.reject(new Error('rank 0 cannot fetch tokens from itself')),
     pinRevision: () => Promise.reject(new Error('rank 0 pins revisions itself')),
     close: () => end.lost('ended'),
   };
@@ -81,6 +84,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
     fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
     describeModel: (question, request) => collect(client[question](request), 'model folder', maxFolderBytes),
+    fetchTokens: (request) => collect(client.fetchTokens(request), 'range of tokens', request.bytes),
     pinRevision: (request) =>
       new Promise((resolve, reject) =>
         client.pinRevision(request, (error, pinned) => (error ? reject(error) : resolve(pinned))),

@@ -33,6 +33,7 @@ function withFakeRank0() {
     },
     fetchState: () => assert.fail('unexpected fetchState'),
     describeModel: () => assert.fail(),
+    fetchTokens: () => assert.fail(),
     pinRevision: () => assert.fail(),
     fetchExecutable: async () => Uint8Array.of(1),
     close: () => {},

@@ -3,7 +3,7 @@ import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { linkCheckMs } from './blame.ts';
 import type { CoordinatorMessage } from './channel.ts';
-import type { ModelQuestion } from './coordinator.ts';
+import type { ModelQuestion, TokenRange } from './coordinator.ts';
 import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
@@ -140,6 +140,12 @@ export class Member {
       throw new MembershipError('peerLost', `could not fetch the files of ${name} from rank 0: ${message}`, 0);
     });
     return new TextDecoder().decode(await this.orEnd(reading));
+  }
+
+  /** Waits until rank 0 has tokenized a dataset. The result is empty if its program does not open that dataset. */
+  async fetchTokens(range: TokenRange): Promise<Uint8Array> {
+    const link = await this.#joined.promise;
+    return await this.orEnd(link.fetchTokens({ hello: this.#options.hello, ...range }));
   }
 
   /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */

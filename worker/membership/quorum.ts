@@ -29,7 +29,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** Version of the control messages; both ends must have the same. */
-export const protocolVersion = 15;
+export const protocolVersion = 16;
 
 /**
  * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:

@@ -19,6 +19,7 @@ import { localRank0, remoteRank0 } from './start/rank0.ts';
 import { Downloads } from './state/downloads.ts';
 import { parseListRequest } from '../models/hugging-face/weight-files.ts';
 import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
+import { JobTokens, type TokenGroup } from './start/tokens.ts';
 import { withBaseModelAdvice } from './state/base-model.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
@@ -46,7 +47,9 @@ export async function work(
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
 
     const ownAnswers = config.rank === 0 ? localRank0(attempt) : undefined;
-    group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers });
+    const tokens = new JobTokens(attempt);
+    open.defer(() => tokens.close());
+    group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers, readTokens: tokens.read });
     open.defer(group.close);
     const rank0 = ownAnswers ?? remoteRank0(attempt, group.member);
     const downloads = new Downloads(attempt, transferReporter(attempt, group));
@@ -55,7 +58,9 @@ export async function work(
       downloads.opened(location, kind);
       return rank0.listWeights(request);
     };
-    build.attach({ ...rank0, listWeights, onNotice: noticeHandler(attempt, group), onFailure: failure.fail });
+    const onNotice = noticeHandler(attempt, group, tokens);
+    const tokenAnswers = tokens.answers(tokenGroup(attempt, group));
+    build.attach({ ...rank0, ...tokenAnswers, listWeights, onNotice, onFailure: failure.fail });
     const gracePeriodEnd = stopOnSigterm(attempt, group);
     await failure.race(group.member.join());
     failure.watch(downloads.begin(group.member));
@@ -108,7 +113,15 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
   };
 }
 
-function noticeHandler(attempt: Attempt, group: Group): (notice: Notice) => void {
+function tokenGroup(attempt: Attempt, group: Group): TokenGroup {
+  return {
+    fetchFromRank0: (range) => group.member.fetchTokens(range),
+    onProgress: () => reportProgress(attempt, group, {}),
+    onNotStored: (message) => reportWarning(attempt, group, { reason: 'TokensNotStored', message }),
+  };
+}
+
+function noticeHandler(attempt: Attempt, group: Group, tokens: JobTokens): (notice: Notice) => void {
   return (notice) => {
     if (attempt.failure.hasFailed) return;
     switch (notice.kind) {
@@ -118,6 +131,8 @@ function noticeHandler(attempt: Attempt, group: Group): (notice: Notice) => void
       }
       case 'phase':
         return attempt.telemetry.enter(notice.phase);
+      case 'dataOpened':
+        return tokens.dataOpened();
       case 'reserved':
         return attempt.startupPlan.reserved(notice);
       case 'warning': {

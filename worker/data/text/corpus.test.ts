@@ -1,12 +1,15 @@
 import assert from 'node:assert/strict';
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { datasetResolver, openDatasetFile } from '../../io/hub/dataset.ts';
+import { answerOwnQuestions } from '../../io/hub/rank0.ts';
 import { createScope, withScope } from '../scope.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
 import { readTokens } from './corpus.ts';
+import { labelBit } from './encode.ts';
+import { maxEncoderThreads } from './encoder-pool.ts';
 import { openCorpus } from './text-dataset.ts';
 import { cachedFolder } from './token-cache.ts';
 import { loadTokenizer } from './tokenizer.ts';
@@ -24,7 +27,10 @@ describe('A corpus', function () {
   });
   after(() => server.close());
   const inScope = <T>(body: () => T, limit = 0) =>
-    withScope({ ...createScope(limit), host: { env, clock: Date.now, cores: 2 } }, body);
+    withScope(
+      { ...createScope(limit), host: { env, clock: Date.now, cores: 2, availableBytes: () => Infinity } },
+      body,
+    );
 
   it('has the same tokens from threads and disk as in memory, and is cached until an input changes @integration', async () => {
     const rows = Array.from({ length: 600 }, (_, at) => JSON.stringify({ text: `row ${at}`, other: 'x'.repeat(500) }));
@@ -45,6 +51,55 @@ describe('A corpus', function () {
     assert.notEqual((await open({ eosToken: '<eos>' })).checksum, onDisk.checksum);
     server.write('large.jsonl', rows.with(300, '{"text":2}').with(0, rows[1]!).join('\n'));
     assert.notEqual((await open()).checksum, onDisk.checksum);
+  });
+
+  describe('in a job', () => {
+    const textOf = (text: string) => `${JSON.stringify({ text, other: 'x'.repeat(150_000) })}\n`.repeat(2);
+    /** Opens a new copy of the dataset, as another pod does. */
+    const openCopy = async (pod: string, text: string) => {
+      mkdirSync(server.path(pod));
+      const file = server.write(`${pod}/data.jsonl`, textOf(text));
+      return (await inScope(() => openCorpus(file, { tokenizer }))).corpus;
+    };
+    afterEach(() => answerOwnQuestions({}));
+
+    it('is fetched for a copy with the same content, and tokenized for one with another @integration', async () => {
+      const stored = new Map<string, string>();
+      const offered = Promise.withResolvers<undefined>();
+      const sources: (string | undefined)[] = [];
+      answerOwnQuestions({
+        offerTokens: async (id, folder) => {
+          stored.set(id, folder);
+          offered.resolve(undefined);
+          return undefined;
+        },
+        fetchTokens: async (id, folder) => {
+          sources.push(stored.get(id));
+          if (stored.has(id)) cpSync(stored.get(id)!, folder, { recursive: true });
+          else writeFileSync(join(folder, 'tokens.bin'), 'what a failed fetch has left');
+          return stored.get(id);
+        },
+      });
+      const tokensOf = async (pod: string, text: string) =>
+        Array.from(readTokens(await openCopy(pod, text), 0, 2), (token) => token % labelBit);
+      const [a, b] = (await loadTokenizer(tokenizer)).encode('AB');
+      assert.deepEqual(await tokensOf('first', 'AB'), [a, b]);
+      await offered.promise;
+      assert.deepEqual(await tokensOf('same', 'AB'), [a, b]);
+      assert.deepEqual(await tokensOf('changed', 'BA'), [b, a]);
+      assert.deepEqual(sources.map(Boolean), [false, true, false]);
+    });
+
+    it('is not shared if its file changes meanwhile @integration', async () => {
+      answerOwnQuestions({ fetchTokens: async () => void server.write('changing/data.jsonl', textOf('BBB')) });
+      await assert.rejects(openCopy('changing', 'AA'), /data\.jsonl changed while it was tokenized/);
+    });
+  });
+
+  it('is tokenized on all cores, as far as half of the memory holds their tokenizers', () => {
+    const setup = { source: { text: ' '.repeat(24 << 20) } } as Parameters<typeof maxEncoderThreads>[0];
+    const threads = [256, 4, 0].map((gib) => maxEncoderThreads(setup, 32, gib * 2 ** 30));
+    assert.deepEqual(threads, [32, 4, 1]);
   });
 
   it('is not downloaded again while its server sends the same strong ETag @integration', async () => {

@@ -1,14 +1,24 @@
 import { createHash } from 'node:crypto';
-import { appendFileSync, closeSync, openSync, readFileSync, readSync, statSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import {
+  appendFileSync,
+  closeSync,
+  existsSync,
+  openSync,
+  readFileSync,
+  readSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { askRank0 } from '../../io/hub/rank0.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
-import { dataScope, withScope } from '../scope.ts';
+import { type DataScope, dataScope, withScope } from '../scope.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
 import {
   Cells,
@@ -21,10 +31,17 @@ import {
   type TextFormat,
 } from './documents.ts';
 import { type EncodedRow, Encoder, type EncodeSettings, firstLabelOf } from './encode.ts';
-import { type EncodeResult, EncoderPool, encodeRows } from './encoder-pool.ts';
+import { type EncodeResult, EncoderPool, type EncoderSetup, encodeRows, maxEncoderThreads } from './encoder-pool.ts';
 import { type CorpusIndex, sequenceKinds } from './packing.ts';
 import { type Row, readRows } from './rows.ts';
-import { cachedFolder, tokenCacheDirectory } from './token-cache.ts';
+import {
+  cachedFolder,
+  entryFiles,
+  manifestName,
+  type TokenManifest,
+  tokenCacheDirectory,
+  writeManifest,
+} from './token-cache.ts';
 import { sourceOf } from './tokenizer.ts';
 
 interface Description {
@@ -65,49 +82,28 @@ export const encodingVersion = 4;
 /** Smaller files are tokenized faster than a thread starts. */
 const minCachedBytes = 256 << 10;
 const maxTokensInMemory = 2 ** 28;
-/** Each holds a tokenizer, which takes up to 500 MB. */
-const maxThreads = 8;
 const rowsPerRequest = 128;
 /** More suggest that the column holds something else, such as an id. */
 const maxClasses = 10_000;
 const progressIntervalMs = 2000;
+const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
 /** Of a sequence in the index: its length, first label, row and kind, and the two halves of its row's hash. */
 const indexFields = 6;
 
-/** Tokenizes the files, or finds the result in the cache. Corrupt rows are charged to the skip budget. */
+/**
+ * Finds the tokens of the files in the cache, fetches them from the job, or tokenizes the files. Corrupt rows are
+ * charged to the skip budget.
+ */
 export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
-  const { files, tokenizer, settings, columns } = request;
-  const { host } = dataScope();
+  const { files, tokenizer, settings } = request;
   const source = sourceOf(tokenizer);
   const bytes = (await mapFiles(files, sizeOf)).reduce((sum, size) => sum + size, 0);
   if (source === undefined || bytes < minCachedBytes) return await loadIntoMemory(request);
   const setup = { source: { text: source.text, config: source.config }, settings };
-  const key = JSON.stringify([version, encodingVersion, setup, columns, await mapFiles(files, versionOf)]);
-  const fill = async (folder: string) => {
-    const threads = Math.min(maxThreads, host.cores, Math.ceil(bytes / minCachedBytes));
-    const pool = new EncoderPool(setup, threads);
-    const append = (tokens: Uint32Array, rows: Uint32Array) => {
-      appendFileSync(join(folder, 'tokens.bin'), new Uint8Array(tokens.buffer));
-      appendFileSync(join(folder, 'rows.bin'), new Uint8Array(rows.buffer));
-    };
-    try {
-      writeFileSync(join(folder, 'corpus.json'), JSON.stringify(await tokenize(request, pool, 2 * threads, append)));
-    } finally {
-      await pool.close();
-    }
-  };
-  const progress = throttledProgress();
-  const onWait = (other: string) =>
-    progress((statSync(join(other, 'rows.bin'), { throwIfNoEntry: false })?.size ?? 0) / (4 * indexFields));
   let folder: string;
   try {
-    folder = await cachedFolder(
-      { root: tokenCacheDirectory(host.env), clock: host.clock },
-      createHash('sha256').update(key).digest('hex'),
-      fill,
-      onWait,
-    );
+    folder = await openEntry(request, setup, bytes);
   } catch (error) {
     if (error instanceof ProgramError || !(error instanceof Error && 'syscall' in error)) throw error;
     const advice = 'set HAYATE_TOKEN_CACHE to a writable directory with room for 4 bytes per token';
@@ -115,19 +111,103 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
       cause: error,
     });
   }
+  const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
+  // A survivor gets its answer only in the next attempt.
+  void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
   const rows = new Uint32Array(new Uint8Array(readFileSync(join(folder, 'rows.bin'))).buffer);
   return { ...description, ...indexOf(rows, description), tokens: join(folder, 'tokens.bin') };
 }
 
-function throttledProgress(): (rows: number) => void {
+/**
+ * Returns the folder of the files' entry in the token cache. The entry's key has the times of local files, which are
+ * cheap to check at every start. Those times differ between the copies of two pods, so the id under which a job shares
+ * the entry has the content instead.
+ */
+async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<string> {
+  const { files, columns } = request;
+  const { host } = dataScope();
+  const progress = throttledProgress();
+  const onRead = () => progress('reading');
+  const digestOf = (versions: readonly string[]) =>
+    createHash('sha256')
+      .update(JSON.stringify([version, encodingVersion, manifestName, setup, columns, versions]))
+      .digest('hex');
+  const localFiles = files.filter(({ name }) => !isRemote(name));
+  const versions = new Map(await mapFiles(files, async (file) => [file, await versionOf(file, onRead)] as const));
+  const key = digestOf([...versions.values()]);
+  const identify = async () => {
+    // Hashing all files could take far longer than tokenizing their first rows.
+    if (columns.maxRows !== undefined) return key;
+    const portableVersionOf = async (file: DataFile) =>
+      isRemote(file.name) ? versions.get(file)! : [basename(file.name), await hashFile(file, onRead)].join();
+    return digestOf(await mapFiles(files, portableVersionOf));
+  };
+
+  const root = tokenCacheDirectory(host.env);
+  const knownId = existsSync(join(root, key)) ? undefined : await identify();
+  // This rank must not hold the entry's lock while it waits, since rank 0 may use the same cache.
+  if (knownId !== undefined) await whileWaiting(askRank0('awaitTokens', knownId));
+  const fill = async (folder: string) => {
+    const id = knownId ?? (await identify());
+    if ((await whileWaiting(askRank0('fetchTokens', id, folder))) === undefined) {
+      await tokenizeInto(folder, request, setup, bytes);
+      await writeManifest(folder, id, onRead);
+    }
+    // Times also change without the content, e.g. when another pod mounts the volume with an fsGroup.
+    const isTouched = await mapFiles(localFiles, async (file) => (await versionOf(file)) !== versions.get(file));
+    const touched = localFiles[isTouched.indexOf(true)];
+    if (touched !== undefined && (await identify()) !== id)
+      throw new DataUnavailableError(
+        `${touched.name} changed while it was tokenized; keep it unchanged during a job`,
+        {},
+      );
+  };
+  let filledBytes = 0;
+  const onWait = (other: string) => {
+    const size = statSync(join(other, 'tokens.bin'), { throwIfNoEntry: false })?.size ?? 0;
+    if (size !== filledBytes) onRead();
+    filledBytes = size;
+  };
+  return await cachedFolder({ root, clock: host.clock }, key, fill, onWait);
+}
+
+async function tokenizeInto(folder: string, request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<void> {
+  const { cores, availableBytes } = dataScope().host;
+  const threads = Math.min(maxEncoderThreads(setup, cores, availableBytes()), Math.ceil(bytes / minCachedBytes));
+  const pool = new EncoderPool(setup, threads);
+  // A fetch that failed may have left some bytes.
+  for (const name of entryFiles) writeFileSync(join(folder, name), '');
+  const append = (tokens: Uint32Array, rows: Uint32Array) => {
+    appendFileSync(join(folder, 'tokens.bin'), new Uint8Array(tokens.buffer));
+    appendFileSync(join(folder, 'rows.bin'), new Uint8Array(rows.buffer));
+  };
+  try {
+    writeFileSync(join(folder, 'corpus.json'), JSON.stringify(await tokenize(request, pool, 2 * threads, append)));
+  } finally {
+    await pool.close();
+  }
+}
+
+/** Suspends the timeout of the data while the main thread answers, which has its own timeouts. */
+async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
+  const { progress } = dataScope();
+  const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
+  try {
+    return await answer;
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+function throttledProgress(): DataScope['progress'] {
   const { progress, host } = dataScope();
   let reportedMs = host.clock();
-  return (rows) => {
+  return (done) => {
     if (Math.abs(host.clock() - reportedMs) < progressIntervalMs) return;
     reportedMs = host.clock();
-    progress(rows);
+    progress(done);
   };
 }
 
@@ -142,12 +222,17 @@ async function sizeOf(file: DataFile): Promise<number> {
 }
 
 /** Changes with the file's content. A file without a version, as from a server without strong ETags, is read. */
-async function versionOf(file: DataFile): Promise<string> {
-  const known = await file.version?.();
-  if (known !== undefined) return [file.name, known].join();
+async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
+  return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
+}
+
+async function hashFile(file: DataFile, onRead?: () => void): Promise<string> {
   const hash = createHash('sha256');
-  for await (const chunk of file.stream()) hash.update(chunk);
-  return [file.name, hash.digest('hex')].join();
+  for await (const chunk of file.stream()) {
+    hash.update(chunk);
+    onRead?.();
+  }
+  return hash.digest('hex');
 }
 
 async function loadIntoMemory(request: CorpusRequest): Promise<Corpus> {

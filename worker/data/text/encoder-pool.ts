@@ -32,6 +32,15 @@ export interface EncoderSetup {
   settings: EncodeSettings;
 }
 
+/**
+ * One thread for each core, within half of the available memory. A thread holds its own tokenizer, which takes up to
+ * 500 MB for a `tokenizer.json` of 32 MiB.
+ */
+export function maxEncoderThreads({ source }: EncoderSetup, cores: number, availableBytes: number): number {
+  const threadBytes = (128 << 20) + 16 * source.text.length;
+  return Math.max(1, Math.min(cores, Math.floor(availableBytes / 2 / threadBytes)));
+}
+
 /** Threads that take requests in turn. Each starts with its first request. */
 export class EncoderPool {
   readonly #setup: EncoderSetup;

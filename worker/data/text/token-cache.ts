@@ -1,7 +1,9 @@
 import { randomUUID } from 'node:crypto';
-import { accessSync, constants, lstatSync, mkdirSync, readdirSync } from 'node:fs';
+import { accessSync, constants, createReadStream, lstatSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { crc32 } from 'node:zlib';
+import { z } from 'zod';
 import { cacheRoot } from '../../engine/install/cache.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs, touch } from '../../io/create-once.ts';
 
@@ -22,6 +24,30 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
     if (lstatSync(fallback).uid !== (process.getuid?.() ?? 0)) throw error;
     return fallback;
   }
+}
+
+export const entryFiles = ['tokens.bin', 'rows.bin', 'corpus.json'] as const;
+export const manifestName = 'manifest.json';
+
+/** Lets another pod verify its copy of an entry. Unlike the entry's key, `id` is the same in all pods. */
+export const tokenManifest = z.object({
+  id: z.string(),
+  files: z
+    .array(z.object({ name: z.enum(entryFiles), bytes: z.int().min(0), crc32: z.uint32() }))
+    .length(entryFiles.length),
+});
+export type TokenManifest = z.output<typeof tokenManifest>;
+
+export async function writeManifest(folder: string, id: string, onRead: () => void): Promise<void> {
+  const files = entryFiles.map((name) => ({ name, bytes: 0, crc32: 0 }));
+  for (const file of files) {
+    for await (const chunk of createReadStream(join(folder, file.name), { highWaterMark: 1 << 20 })) {
+      file.bytes += chunk.length;
+      file.crc32 = crc32(chunk, file.crc32);
+      onRead();
+    }
+  }
+  writeFileSync(join(folder, manifestName), JSON.stringify({ id, files } satisfies TokenManifest));
 }
 
 interface Cache {

@@ -20,15 +20,27 @@ export interface Rank0Questions {
   listWeights: (request: string) => Promise<string>;
 }
 
+/** How a thread shares the entries of its token cache with the job. See rank/start/tokens.ts. */
+export interface TokenQuestions {
+  /** Resolves once rank 0 has the entry, or has opened its data without it. */
+  awaitTokens: (id: string) => Promise<undefined>;
+  /** Fills the folder with a verified copy, and returns its source. Undefined if the caller must tokenize. */
+  fetchTokens: (id: string, folder: string) => Promise<string | undefined>;
+  /** Lets rank 0 serve and store the complete entry in the folder. */
+  offerTokens: (id: string, folder: string) => Promise<undefined>;
+}
+
+export type Questions = Rank0Questions & TokenQuestions;
+
 interface Request {
   replyTo: string;
-  question: keyof Rank0Questions;
-  parameters: [string, string | undefined];
+  question: keyof Questions;
+  parameters: [string, string];
 }
 
 const channelKey = 'hayate:rank0';
 
-function answeringChannel(answers: Partial<Rank0Questions>): BroadcastChannel {
+function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   const channel = new BroadcastChannel(randomUUID());
   channel.unref();
   channel.addEventListener('message', (event) => {
@@ -47,12 +59,12 @@ function answeringChannel(answers: Partial<Rank0Questions>): BroadcastChannel {
 }
 
 /** Answers the questions of this thread, and of those that it starts. */
-export function answerOwnQuestions(answers: Partial<Rank0Questions>): void {
+export function answerOwnQuestions(answers: Partial<Questions>): void {
   setEnvironmentData(channelKey, answeringChannel(answers).name);
 }
 
 /** Starts a thread, and answers its questions and those of its own threads until it exits. */
-export function answeringQuestions(answers: Partial<Rank0Questions>, start: () => Worker): Worker {
+export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
   // A thread inherits a copy of the environment data.
   setEnvironmentData(channelKey, channel.name);
@@ -64,9 +76,9 @@ export function answeringQuestions(answers: Partial<Rank0Questions>, start: () =
 }
 
 /** Undefined if nobody answers this question, as outside of a job. */
-export async function askRank0<Question extends keyof Rank0Questions>(
+export async function askRank0<Question extends keyof Questions>(
   question: Question,
-  ...parameters: Parameters<Rank0Questions[Question]>
+  ...parameters: Parameters<Questions[Question]>
 ): Promise<string | undefined> {
   const name = getEnvironmentData(channelKey) as string | undefined;
   if (name === undefined) return undefined;

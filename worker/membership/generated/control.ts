@@ -71,6 +71,15 @@ export interface FolderRequest {
   readonly name: string;
 }
 
+/** See rank/start/tokens.ts. */
+export interface TokenRequest {
+  readonly hello: Hello | undefined;
+  readonly id: string;
+  readonly name: string;
+  readonly offset: number;
+  readonly bytes: number;
+}
+
 export interface SnapshotRequest {
   readonly attempt: number;
 }
@@ -677,6 +686,96 @@ export const FolderRequest: MessageFns<FolderRequest> = {
             }
 
             message.name = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseTokenRequest(): TokenRequest {
+  return { hello: undefined, id: "", name: "", offset: 0, bytes: 0 };
+}
+
+export const TokenRequest: MessageFns<TokenRequest> = {
+  encode(message: TokenRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hello !== undefined) {
+      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+    }
+    if (message.id !== "") {
+      writer.uint32(18).string(message.id);
+    }
+    if (message.name !== "") {
+      writer.uint32(26).string(message.name);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(32).uint64(message.offset);
+    }
+    if (message.bytes !== 0) {
+      writer.uint32(40).uint64(message.bytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): TokenRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseTokenRequest() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hello = Hello.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.name = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.bytes = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -3106,6 +3205,19 @@ export const ControlService = {
     responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
     responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
+  /**
+   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
+   * has opened its data without that dataset.
+   */
+  fetchTokens: {
+    path: "/hayate.membership.v1.Control/FetchTokens" as const,
+    requestStream: false as const,
+    responseStream: true as const,
+    requestSerialize: (value: TokenRequest): Buffer => Buffer.from(TokenRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): TokenRequest => TokenRequest.decode(value),
+    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
+    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
+  },
 } as const;
 
 export interface ControlServer extends UntypedServiceImplementation {
@@ -3127,6 +3239,11 @@ export interface ControlServer extends UntypedServiceImplementation {
   describeFolder: handleServerStreamingCall<FolderRequest, Chunk>;
   /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
   listWeights: handleServerStreamingCall<FolderRequest, Chunk>;
+  /**
+   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
+   * has opened its data without that dataset.
+   */
+  fetchTokens: handleServerStreamingCall<TokenRequest, Chunk>;
 }
 
 export interface ControlClient extends Client {
@@ -3173,6 +3290,12 @@ export interface ControlClient extends Client {
   /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
   listWeights(request: FolderRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
   listWeights(request: FolderRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  /**
+   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
+   * has opened its data without that dataset.
+   */
+  fetchTokens(request: TokenRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  fetchTokens(request: TokenRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
 }
 
 export const ControlClient = makeGenericClientConstructor(

@@ -4,7 +4,7 @@ import type { IdentifiedBuild } from '../../compile/summary.ts';
 import type { ExecutableStore } from '../../engine/engine.ts';
 import { textOf } from '../../errors/program-error.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
-import { answeringQuestions, type Rank0Questions } from '../../io/hub/rank0.ts';
+import { answeringQuestions, type Questions } from '../../io/hub/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
@@ -21,7 +21,7 @@ type Response = Extract<
   { kind: 'pretrained' | 'layout' | 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }
 >;
 
-const noticeKinds = ['progress', 'phase', 'reserved', 'warning'] as const;
+const noticeKinds = ['progress', 'phase', 'dataOpened', 'reserved', 'warning'] as const;
 const isNotice = (message: FromCompute): message is Notice => noticeKinds.some((kind) => kind === message.kind);
 
 /** What the compute thread may emit at any time. */
@@ -31,7 +31,7 @@ export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
 /** A question without a handler is answered by each thread on its own. */
-export interface ComputeHandlers extends Partial<Rank0Questions> {
+export interface ComputeHandlers extends Partial<Questions> {
   /** If omitted, the thread compiles every executable. */
   executables?: ExecutableStore;
   onNotice: (notice: Notice) => void;

@@ -99,6 +99,8 @@ export type FromCompute =
   /** See `RunRequest.agreeOnCheckpoint`. The response is `checkpointDecision`. */
   | { kind: 'checkpointProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
+  /** The program has opened its training and validation data. */
+  | { kind: 'dataOpened' }
   | PretrainedWeights
   /** Sent before a plan for a GPU compiles, also if its pool is too small. */
   | ({ kind: 'reserved' } & PoolSizes)

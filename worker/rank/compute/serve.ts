@@ -181,7 +181,7 @@ class Compute {
     const reading = readData(config, directory, (message) => this.#post(message));
     // Taken on the data thread, while this one traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
-    fingerprinting.catch(() => {});
+    fingerprinting.then(() => this.#post({ kind: 'dataOpened' })).catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
     this.#post({ kind: 'phase', phase: 'data' });
     // A benchmark may have replaced the program's data.
@@ -384,7 +384,8 @@ function readData(
     batchMs: 800 * communication.timeoutSeconds,
     slowMs: 30_000,
     warn: (message: string) => post({ kind: 'warning', message }),
-    onTokenized: (tokenizedRows: number) => post({ kind: 'progress', tokenizedRows }),
+    onProgress: (tokenizedRows: number | undefined) =>
+      post({ kind: 'progress', ...(tokenizedRows !== undefined && { tokenizedRows }) }),
   };
   const reading = DataThread.open({ program, directory, rawParameters, context }, timeouts);
   reading.catch(() => {}); // the caller awaits it later

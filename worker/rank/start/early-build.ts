@@ -1,4 +1,5 @@
 import type { IdentifiedBuild } from '../../compile/summary.ts';
+import type { TokenQuestions } from '../../io/hub/rank0.ts';
 import { type ComputeHandlers, ComputeLink } from '../compute/link.ts';
 import type { Context } from '../context.ts';
 import { withMemoryCache } from './executables.ts';
@@ -11,7 +12,9 @@ import type { Rank0 } from './rank0.ts';
 export class EarlyBuild {
   readonly compute: ComputeLink;
   readonly building: Promise<IdentifiedBuild>;
-  readonly #attached = Promise.withResolvers<Rank0 & Pick<ComputeHandlers, 'onNotice' | 'onFailure'>>();
+  readonly #attached = Promise.withResolvers<
+    Rank0 & TokenQuestions & Pick<ComputeHandlers, 'onNotice' | 'onFailure'>
+  >();
   readonly attach = this.#attached.resolve;
 
   /** @param executables see `Retained` */
@@ -23,6 +26,9 @@ export class EarlyBuild {
       pinRevision: async (revision, proposed) => await (await attached).pinRevision(revision, proposed),
       describeFolder: async (name) => await (await attached).describeFolder(name),
       listWeights: async (request) => await (await attached).listWeights(request),
+      awaitTokens: async (id) => await (await attached).awaitTokens(id),
+      fetchTokens: async (id, folder) => await (await attached).fetchTokens(id, folder),
+      offerTokens: async (id, folder) => await (await attached).offerTokens(id, folder),
       onNotice: (notice) => void attached.then(({ onNotice }) => onNotice(notice)),
       onFailure: (error) => void attached.then(({ onFailure }) => onFailure(error)),
     });

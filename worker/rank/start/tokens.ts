@@ -1,0 +1,228 @@
+import { createReadStream } from 'node:fs';
+import { readFile, writeFile } from 'node:fs/promises';
+import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { crc32 } from 'node:zlib';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import { readJson } from '../../checkpoint/file.ts';
+import { manifestName, type TokenManifest, tokenManifest } from '../../data/text/token-cache.ts';
+import { formatBytes } from '../../format.ts';
+import type { TokenQuestions } from '../../io/hub/rank0.ts';
+import { joinLocation } from '../../io/storage/location.ts';
+import { defaultStorage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
+import type { TokenRange } from '../../membership/coordinator.ts';
+import type { Context } from '../context.ts';
+import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
+
+/*
+ * A job tokenizes each dataset once: on rank 0, which copies the entry of its token cache to the job's storage in the
+ * background. The manifest is written last, and so commits the copy. A later rank 0 fetches the copy. Any other pod
+ * waits until rank 0 has the entry, and then reads it from the storage or else from rank 0. A pod that gets no intact
+ * copy tokenizes the dataset itself, so no failure here ends an attempt.
+ */
+
+/** What {@link JobTokens} needs from the rank's group. */
+export interface TokenGroup {
+  /** See `Member.fetchTokens`. */
+  fetchFromRank0: (range: TokenRange) => Promise<Uint8Array>;
+  onProgress: () => void;
+  onNotStored: (message: string) => void;
+}
+
+type ReadRange = (name: string, offset: number, bytes: number) => Promise<Uint8Array>;
+
+/** S3 reads a range of this size over four connections. */
+const rangeBytes = 32 << 20;
+const maxManifestBytes = 4096;
+/** The rest of a volume is left to the checkpoints, without which the job fails. */
+const maxShareOfFreeSpace = 0.1;
+/** How long the end of an attempt waits for a cancelled upload to remove its temporary file. */
+const cleanUpMs = 1000;
+
+class DamagedError extends Error {}
+
+/** Shares the entries of the token cache within one attempt of a job. */
+export class JobTokens {
+  readonly #context: Context;
+  readonly #storage: Storage;
+  /** The folders of the entries that rank 0 has or that ranks wait for, by id. */
+  readonly #folders = new Map<string, PromiseWithResolvers<string>>();
+  readonly #dataOpened = Promise.withResolvers<undefined>();
+  readonly #uploads = new Map<string, Promise<void>>();
+  readonly #closed = new AbortController();
+
+  constructor(context: Context, storage = defaultStorage) {
+    this.#context = context;
+    this.#storage = storage;
+  }
+
+  /** Answers the data thread. The answers never reject. */
+  answers(group: TokenGroup): TokenQuestions {
+    const { config, log } = this.#context;
+    const isRank0 = config.rank === 0;
+    return {
+      awaitTokens: async (id) => {
+        if (!isRank0) await this.#manifestOfRank0(id, group).catch(() => {});
+        return undefined;
+      },
+      fetchTokens: async (id, folder) => {
+        const fetching = isRank0 ? this.#fetchFromStorage(id, folder, group) : this.#fetchOfRank0(id, folder, group);
+        const source = await fetching.catch(({ message }: Error) => {
+          if (!this.#closed.signal.aborted)
+            log.warn(`cannot fetch the job's tokens, so they are made again: ${message}`);
+          return undefined;
+        });
+        if (source !== undefined) log.info(`fetched the tokens from ${source}`);
+        return source;
+      },
+      offerTokens: async (id, folder) => {
+        if (!isRank0 || this.#uploads.has(id)) return undefined;
+        this.#folderOf(id).resolve(folder);
+        const onFailure = ({ message }: Error) => {
+          if (this.#closed.signal.aborted) return;
+          const consequence = 'a new pod of rank 0 will tokenize the data again';
+          group.onNotStored(`cannot store the tokens in ${this.#directoryOf(id)}, so ${consequence}: ${message}`);
+        };
+        if (!onlyEvaluates(config)) this.#uploads.set(id, this.#upload(id, folder).catch(onFailure));
+        return undefined;
+      },
+    };
+  }
+
+  /** Call once the program has opened its datasets. Ranks that wait for another dataset then tokenize it themselves. */
+  dataOpened(): void {
+    this.#dataOpened.resolve(undefined);
+  }
+
+  /** See `CoordinatorOptions.readTokens`. */
+  readonly read = async ({ id, name, offset, bytes }: TokenRange): Promise<AsyncIterable<Uint8Array> | undefined> => {
+    const folder = await Promise.race([this.#folderOf(id).promise, this.#dataOpened.promise]);
+    if (folder === undefined) return undefined;
+    const range = { start: offset, end: offset + bytes - 1, highWaterMark: 1 << 20 };
+    return createReadStream(path.join(folder, path.basename(name)), range);
+  };
+
+  /** Cancels the transfers. The next attempt repeats an upload that has not been committed. */
+  async close(): Promise<void> {
+    this.#closed.abort();
+    await Promise.race([Promise.all(this.#uploads.values()), sleep(cleanUpMs, undefined, { ref: false })]);
+  }
+
+  #folderOf(id: string): PromiseWithResolvers<string> {
+    if (!this.#folders.has(id)) this.#folders.set(id, Promise.withResolvers());
+    return this.#folders.get(id)!;
+  }
+
+  #directoryOf(id: string, job = { directory: checkpointDirectory(this.#context), uid: this.#context.config.job.uid }) {
+    return joinLocation(job.directory, job.uid, 'tokens', id);
+  }
+
+  async #isCommitted(directory: string): Promise<boolean> {
+    return (await this.#storage.stat(joinLocation(directory, manifestName))) !== undefined;
+  }
+
+  /** Rank 0's search: in the directory of this job, and then in that of checkpoint.resumeFrom. */
+  async #fetchFromStorage(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
+    let directory = this.#directoryOf(id);
+    if (!(await this.#isCommitted(directory))) {
+      const resumed = await findResumedJob(this.#context);
+      if (resumed === undefined) return undefined;
+      directory = this.#directoryOf(id, resumed);
+      if (!(await this.#isCommitted(directory))) return undefined;
+    }
+    try {
+      const manifest = await readJson(joinLocation(directory, manifestName), tokenManifest, this.#storage);
+      if (manifest?.id !== id) throw new DamagedError(`${manifestName} is damaged`);
+      await this.#download(manifest, this.#readerOf(directory), folder, group);
+      return directory;
+    } catch (error) {
+      await this.#withdrawIfDamaged(id, error);
+      throw error;
+    }
+  }
+
+  /** Reads from rank 0 only until its upload is committed, since the storage is faster and serves many pods at once. */
+  async #fetchOfRank0(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
+    const manifest = await this.#manifestOfRank0(id, group);
+    if (manifest === undefined) return undefined;
+    const directory = this.#directoryOf(id);
+    const fromRank0: ReadRange = (name, offset, bytes) => group.fetchFromRank0({ id, name, offset, bytes });
+    let isStored = false;
+    const fromEither: ReadRange = async (...range) => {
+      isStored ||= await this.#isCommitted(directory);
+      return await (isStored ? this.#readerOf(directory) : fromRank0)(...range);
+    };
+    try {
+      await this.#download(manifest, fromEither, folder, group);
+      return isStored ? directory : 'rank 0';
+    } catch (error) {
+      this.#closed.signal.throwIfAborted();
+      this.#context.log.warn(`cannot fetch the tokens in ${directory}; asking rank 0: ${(error as Error).message}`);
+      await this.#withdrawIfDamaged(id, error);
+      await this.#download(manifest, fromRank0, folder, group);
+      return 'rank 0';
+    }
+  }
+
+  async #manifestOfRank0(id: string, { fetchFromRank0 }: TokenGroup): Promise<TokenManifest | undefined> {
+    const bytes = await fetchFromRank0({ id, name: manifestName, offset: 0, bytes: maxManifestBytes });
+    return bytes.length === 0 ? undefined : tokenManifest.parse(JSON.parse(new TextDecoder().decode(bytes)));
+  }
+
+  /** Without its manifest, a damaged copy is replaced by the next upload. */
+  async #withdrawIfDamaged(id: string, error: unknown): Promise<void> {
+    if (!(error instanceof DamagedError)) return;
+    await this.#storage.remove(joinLocation(this.#directoryOf(id), manifestName)).catch(() => {});
+  }
+
+  async #download(manifest: TokenManifest, read: ReadRange, folder: string, group: TokenGroup): Promise<void> {
+    for (const file of manifest.files)
+      await writeFile(path.join(folder, file.name), this.#verified(file, read, group.onProgress));
+    await writeFile(path.join(folder, manifestName), JSON.stringify(manifest));
+  }
+
+  async #upload(id: string, folder: string): Promise<void> {
+    const directory = this.#directoryOf(id);
+    if (await this.#isCommitted(directory)) return;
+    const text = await readFile(path.join(folder, manifestName));
+    const { files } = tokenManifest.parse(JSON.parse(text.toString()));
+    const totalBytes = files.reduce((sum, { bytes }) => sum + bytes, 0);
+    // Frees the space of an upload that a crash interrupted.
+    await this.#storage.abortWrites(directory).catch(() => {});
+    const freeBytes = await this.#storage.freeBytes(checkpointDirectory(this.#context));
+    if (totalBytes > maxShareOfFreeSpace * freeBytes) {
+      const share = `more than ${100 * maxShareOfFreeSpace} % of the free ${formatBytes(freeBytes)}`;
+      throw new Error(`they would take ${formatBytes(totalBytes)}, which is ${share}; use a larger volume`);
+    }
+    for (const file of files)
+      await this.#storage.write(joinLocation(directory, file.name), () => this.#verified(file, this.#readerOf(folder)));
+    await this.#storage.write(joinLocation(directory, manifestName), [text]);
+    this.#context.log.info(`stored ${formatBytes(totalBytes)} of tokens in ${directory}`);
+  }
+
+  /** An absent file reads as an empty one, and so counts as damaged. */
+  #readerOf(directory: string): ReadRange {
+    return async (name, offset, bytes) => {
+      const file = joinLocation(directory, name);
+      const target = new Uint8Array(bytes);
+      const isPresent = offset > 0 || (await this.#storage.stat(file)) !== undefined;
+      return target.subarray(0, isPresent ? await this.#storage.read(file, offset, target) : 0);
+    };
+  }
+
+  /** Yields the ranges of a file. Throws DamagedError before it ends if they differ from the manifest. */
+  async *#verified(file: TokenManifest['files'][number], read: ReadRange, onRange?: () => void) {
+    let checksum = 0;
+    for (let offset = 0; offset < file.bytes; offset += rangeBytes) {
+      this.#closed.signal.throwIfAborted();
+      const bytes = Math.min(rangeBytes, file.bytes - offset);
+      const range = await read(file.name, offset, bytes);
+      if (range.length < bytes) throw new DamagedError(`${file.name} is missing or truncated`);
+      checksum = crc32(range, checksum);
+      onRange?.();
+      yield range;
+    }
+    if (checksum !== file.crc32) throw new DamagedError(`${file.name} does not match its checksum`);
+  }
+}
