@@ -224,11 +224,23 @@ export type Transfer = z.output<typeof transfer>;
 const reachedPeers = z.object({ reached: z.array(z.string()), unreached: z.array(z.string()) });
 export type Reachability = z.output<typeof reachedPeers>;
 
+/** The startup of all ranks, as rank 0 sees it. */
+const groupStartup = z.object({
+  /** Grows whenever any rank makes progress. */
+  advances: z.int(),
+  /** The rank for which the others wait, and its {@link StartupPhase}. Unset once all ranks are ready. */
+  slowestRank: z.int32().optional(),
+  phase: z.string().max(64).optional(),
+});
+export type GroupStartup = z.output<typeof groupStartup>;
+
 /** Response of rank 0 to `GET /status`. The operator copies it into the job status if uid and attempt match. */
 export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
   step: z.int(),
   totalSteps: z.int(),
+  /** Set until training starts. */
+  startup: groupStartup.optional(),
   /** Counts of executables, from the start of compilation until training. `step` is not known yet. */
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
   /** Progress of tokenizing text, until compilation or training starts. */
@@ -313,6 +325,16 @@ export function describeStartup(secondsByPhase: Readonly<Partial<Record<string, 
   return `first step after ${text(total)}: ${parts.join(', ')}`;
 }
 
+/** Such as `rank 1 is the slowest (reading the data)`. A phase of a newer worker keeps its own name. */
+export function describeSlowest({
+  slowestRank,
+  phase = 'starting',
+}: Omit<GroupStartup, 'advances'> = {}): string | undefined {
+  if (slowestRank === undefined) return undefined;
+  const name = Object.hasOwn(startupPhases, phase) ? startupPhases[phase as StartupPhase] : phase;
+  return `rank ${slowestRank} is the slowest (${name})`;
+}
+
 export function describeTransfer({ kind, isVerifying }: Transfer): string {
   if (kind === undefined) return `${isVerifying ? 'verifying' : 'downloading'} the weights`;
   if (kind === 'export') return 'exporting the model';
@@ -332,8 +354,8 @@ export function timeLeftEstimator(nowMs: () => number) {
 
 /** Whether rank 0 is not training, so that its step means nothing. */
 export function isOfStartup(report: WorkerReport): boolean {
-  const { compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability } = report;
-  return [compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability].some(
+  const { startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability } = report;
+  return [startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability].some(
     (sign) => sign !== undefined,
   );
 }

@@ -53,4 +53,17 @@ describe('pods that have their own copies of a text dataset, and their own cache
       assert.match(replacement.output, source, outputs(workers));
     }
   });
+
+  it('wait for a replacement that tokenizes for longer than limits.startupSeconds, and name it @long', async () => {
+    const options = { ...endless, startupSeconds: 120 };
+    const workers = startAll(options);
+    await workers[1]!.waitForOutput(training);
+    workers[1]!.signal('SIGKILL');
+    const slow = { TOKENIZES_MS_PER_ROW: String((1200 * options.startupSeconds) / rows) };
+    const replacement = replace(workers, 1, { ...options, attempt: 2 }, slow);
+    await replacement.waitForOutput(/tokenizing the data: 1\d{3} rows/);
+    const { startup } = JSON.parse((await workers[0]!.get('/status')).text);
+    await replacement.waitForOutput(training);
+    assert.partialDeepStrictEqual(startup, { slowestRank: 1, phase: 'data' });
+  });
 });

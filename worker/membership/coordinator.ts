@@ -1,5 +1,5 @@
 import * as grpc from '@grpc/grpc-js';
-import type { Straggler } from '@hayate/crds/worker-config.ts';
+import type { GroupStartup, Straggler } from '@hayate/crds/worker-config.ts';
 import { aggregateConfusionMatrix, aggregateMetrics, MeanLoss } from './aggregate.ts';
 import { type CoordinatorMessage, type MemberMessage } from './channel.ts';
 import {
@@ -23,6 +23,7 @@ import {
   emptyQuorum,
   type Group,
   isTerminal,
+  lateRanks,
   type Quorum,
   type QuorumEvent,
   transition,
@@ -94,6 +95,9 @@ export class Coordinator {
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   /** The values of the incomplete all-gathers, by channel and rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
+  /** The calls that wait for rank 0's tokens or executables. */
+  readonly #blockedCalls = new Set<Hello>();
+  #advances = 0;
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
@@ -137,7 +141,14 @@ export class Coordinator {
     this.#executables.resolve(entries);
   }
 
+  /** For rank 0's /status, from which the operator extends its own deadline. */
+  get startup(): GroupStartup {
+    return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
+  }
+
+  /** Heartbeats report the progress of each rank, so only other work needs a call. */
   restartStartupTimeout(): void {
+    this.#advances++;
     this.#group = { ...this.#group, startDeadlineMs: this.#options.clock() + this.#group.startupMs };
   }
 
@@ -162,6 +173,8 @@ export class Coordinator {
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
           if (kind === 'heartbeat' && value.totals) this.#stragglers.record(rank, value.totals);
+          const knownAdvances = this.#quorum.joined.get(rank)?.startup?.advances ?? 0;
+          if (kind === 'heartbeat' && (value.startup?.advances ?? 0) > knownAdvances) this.restartStartupTimeout();
           this.#apply({ kind: 'message', rank, message });
         }
       },
@@ -187,11 +200,25 @@ export class Coordinator {
     const now = this.#options.clock();
     const lateMs = now - this.#lastTickMs - this.#options.heartbeatMs;
     this.#lastTickMs = now;
-    const waiting = [...this.#gathers.values()].flatMap((byRank) => [...byRank.keys()]);
     const wasPaused = lateMs > this.#group.heartbeatTimeoutMs / 2;
-    this.#apply(wasPaused ? { kind: 'paused', ms: lateMs } : { kind: 'tick', waiting });
+    this.#apply(wasPaused ? { kind: 'paused', ms: lateMs } : { kind: 'tick', waiting: this.#waitingRanks() });
     if (!isTerminal(this.#quorum)) this.#broadcast();
     this.#stragglers.check();
+  }
+
+  #waitingRanks(): number[] {
+    const gathering = [...this.#gathers.values()].flatMap((byRank) => [...byRank.keys()]);
+    return [...gathering, ...this.#blockedCalls.values().map(({ rank }) => rank)];
+  }
+
+  /** Counts the sender of `hello` as waiting for rank 0 until `result` settles. */
+  async #blockOn<T>(hello: Hello, result: T): Promise<Awaited<T>> {
+    this.#blockedCalls.add(hello);
+    try {
+      return await result;
+    } finally {
+      this.#blockedCalls.delete(hello);
+    }
   }
 
   /** Returns false if the sender was rejected. */
@@ -283,7 +310,7 @@ export class Coordinator {
   async #fetchExecutable(call: FetchCall<ExecutableRequest>): Promise<void> {
     call.on('error', () => {});
     if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
-    const entry = (await this.#executables.promise).get(call.request.key);
+    const entry = (await this.#blockOn(call.request.hello, this.#executables.promise)).get(call.request.key);
     await stream(call, entry === undefined ? [] : [entry]);
     call.end();
   }
@@ -291,7 +318,7 @@ export class Coordinator {
   async #fetchTokens(call: FetchCall<TokenRequest>): Promise<void> {
     call.on('error', () => {});
     if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'tokens');
-    const chunks = await this.#options.readTokens?.(call.request);
+    const chunks = await this.#blockOn(call.request.hello, this.#options.readTokens?.(call.request));
     for await (const chunk of chunks ?? []) await stream(call, [chunk]);
     call.end();
   }
@@ -309,7 +336,7 @@ export class Coordinator {
     call.end();
   }
 
-  #isOfAttempt(hello: Hello | undefined): boolean {
+  #isOfAttempt(hello: Hello | undefined): hello is Hello {
     return hello?.jobUid === this.#group.jobUid && hello.attempt === this.#group.attempt;
   }
 }

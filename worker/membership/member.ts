@@ -10,6 +10,7 @@ import type {
   Done,
   LinkReport,
   PeerInfo,
+  RankStartup,
   Ready,
   Start,
   StepTotals,
@@ -47,6 +48,8 @@ export interface MemberOptions extends DialOptions {
   onStop: (stop: Stop) => void;
   /** Called once all ranks have reported their validation metrics. */
   onValidationDecision: (decision: ValidationDecision) => void;
+  /** How far this rank's startup has come, for each heartbeat. Undefined once it trains. */
+  startup?: () => RankStartup | undefined;
   /** Checks this rank's links after a failed all-reduce. Must not reject. By default, nothing is found. */
   checkLinks?: () => Promise<LinkReport>;
   /** Called once if the attempt is aborted. All pending and later calls throw the same error. */
@@ -317,7 +320,8 @@ export class Member {
   }
 
   #sendHeartbeat(): void {
-    this.#link?.send({ $case: 'heartbeat', value: { step: this.#step, losses: this.#losses, totals: this.#totals } });
+    const value = { step: this.#step, losses: this.#losses, totals: this.#totals, startup: this.#options.startup?.() };
+    this.#link?.send({ $case: 'heartbeat', value });
     this.#losses = [];
   }
 

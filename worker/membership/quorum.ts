@@ -1,9 +1,20 @@
 import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
+import { describeSlowest, type GroupStartup, startupPhases } from '@hayate/crds/worker-config.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
 import { blame, linkCheckMs, mayBeOfNetwork } from './blame.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
-import type { Abort, Done, Hello, LinkReport, PeerInfo, Ready, Rejection, Stop } from './generated/control.ts';
+import type {
+  Abort,
+  Done,
+  Hello,
+  LinkReport,
+  PeerInfo,
+  RankStartup,
+  Ready,
+  Rejection,
+  Stop,
+} from './generated/control.ts';
 import { findPeerMismatch } from './mismatch.ts';
 
 /*
@@ -44,7 +55,7 @@ export interface Group {
   jobUid: string;
   attempt: number;
   worldSize: number;
-  /** Deadline for all ranks to start training. Compilation progress postpones it. */
+  /** Deadline for all ranks to start training. The progress of any rank postpones it. */
   startDeadlineMs: number;
   startupMs: number;
   /** A rank that sends nothing for this long is considered lost. */
@@ -57,6 +68,7 @@ interface Joined {
   lastSeenMs: number;
   /** Number of completed steps. */
   step: number;
+  startup?: RankStartup | undefined;
   peerInfo?: PeerInfo;
   /** Whether it has reported a failure, after which it may exit at any time. */
   hasFailed?: boolean;
@@ -88,7 +100,7 @@ export type QuorumEvent =
   /** A rank requests a stop. No rank can pass `afterStep` before the broadcast reaches it. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
-  /** The `waiting` ranks are in an all-gather that others have not entered. */
+  /** The `waiting` ranks wait for others: in an all-gather, or for the tokens or executables of rank 0. */
   | { kind: 'tick'; waiting?: readonly number[] }
   /** Rank 0 itself was paused, so missed heartbeats say nothing about its peers. */
   | { kind: 'paused'; ms: number };
@@ -168,6 +180,7 @@ function record({ joined }: Quorum, rank: number, { $case: kind, value }: LaterM
   if (known === undefined) return;
   known.lastSeenMs = nowMs;
   if (kind === 'heartbeat') known.step = value.step;
+  if (kind === 'heartbeat') known.startup = value.startup;
   if (kind === 'abort') known.hasFailed = true;
   if (kind === 'linkReport') known.links = value;
 }
@@ -280,12 +293,31 @@ function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly num
       `rank ${rank} was silent for more than ${group.heartbeatTimeoutMs / 1000} s`,
     );
   }
-  const missing = nowMs > group.startDeadlineMs ? missingRanks(group, quorum) : undefined;
-  if (missing === undefined) return unchanged(quorum);
+  const late = nowMs > group.startDeadlineMs ? lateRanks(group, quorum, waiting) : undefined;
+  if (late === undefined) return unchanged(quorum);
+  const limit = `${group.startupMs / 1000} s (limits.startupSeconds)`;
+  const text = `${rankNames(late.ranks)} had not ${late.what} after ${limit}; ${describeSlowest(late.slowest)}`;
+  return abort(quorum, 'peerLost', late.slowest.slowestRank, text);
+}
+
+const phaseOrder = Object.keys(startupPhases);
+
+/**
+ * The ranks for which the startup waits. The slowest is the first of those in the earliest phase.
+ * @param waiting see the event `tick`
+ */
+export function lateRanks(
+  group: Group,
+  quorum: Quorum,
+  waiting: readonly number[],
+): { ranks: number[]; what: string; slowest: Omit<GroupStartup, 'advances'> } | undefined {
+  const missing = missingRanks(group, quorum);
+  if (missing === undefined) return undefined;
   const awaited = missing.ranks.filter((rank) => !waiting.includes(rank));
   const late = awaited.length > 0 ? awaited : missing.ranks;
-  const text = `${rankNames(late)} had not ${missing.what} after ${group.startupMs / 1000} s (limits.startupSeconds)`;
-  return abort(quorum, 'peerLost', late[0], text);
+  const phaseOf = (rank: number) => quorum.joined.get(rank)?.startup?.phase ?? 'starting';
+  const [slowestRank = 0] = late.toSorted((a, b) => phaseOrder.indexOf(phaseOf(a)) - phaseOrder.indexOf(phaseOf(b)));
+  return { ranks: late, what: missing.what, slowest: { slowestRank, phase: phaseOf(slowestRank) } };
 }
 
 function paused(group: Group, quorum: Quorum, ms: number, nowMs: number): Transition {

@@ -51,6 +51,7 @@ export async function work(
     open.defer(() => tokens.close());
     group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers, readTokens: tokens.read });
     open.defer(group.close);
+    telemetry.follow(group.coordinator);
     const rank0 = ownAnswers ?? remoteRank0(attempt, group.member);
     const downloads = new Downloads(attempt, transferReporter(attempt, group));
     const listWeights = (request: string) => {
@@ -92,6 +93,7 @@ export async function work(
 function groupHandlers(attempt: Attempt): GroupHandlers {
   const { config, log, telemetry, compute, validations, failure } = attempt;
   return {
+    startup: () => telemetry.startup,
     onLoss: (loss, step) => telemetry.recordLoss(loss, step),
     stopStep: () => telemetry.unreachedStep,
     onStop: (stop) => {
@@ -116,7 +118,7 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
 function tokenGroup(attempt: Attempt, group: Group): TokenGroup {
   return {
     fetchFromRank0: (range) => group.member.fetchTokens(range),
-    onProgress: () => reportProgress(attempt, group, {}),
+    onProgress: () => attempt.telemetry.progressed({}),
     onNotStored: (message) => reportWarning(attempt, group, { reason: 'TokensNotStored', message }),
   };
 }

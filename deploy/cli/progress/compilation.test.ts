@@ -20,6 +20,16 @@ describe('the progress of a job that compiles', () => {
     assert.equal(progressLine(state, 80), 'gpt2  tokenizing the data, 640 rows');
   });
 
+  it('names the slowest rank and its phase, unless that is rank 0 or its pod has not started', () => {
+    const stateOf = (slowestRank: number, phase: string): JobState => ({
+      ...starting,
+      phase: 'Restarting',
+      report: { ...report, startup: { advances: 1, slowestRank, phase } },
+    });
+    assert.equal(progressLine(stateOf(9, 'data'), 80), 'gpt2  rank 9 is the slowest (reading the data)');
+    assert.deepEqual([stateOf(0, 'data'), stateOf(9, 'starting')].map(plainProgress), [undefined, undefined]);
+  });
+
   it('shows planning together with the download, also in a log', () => {
     const download = { bytes: 2 ** 32, totalBytes: 2 ** 34 };
     const state = { ...starting, report: { ...report, estimatedPlans: 7, download } };

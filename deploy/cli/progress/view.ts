@@ -1,5 +1,6 @@
 import { describeResize } from '@hayate/crds/elastic.ts';
 import {
+  describeSlowest,
   describeStartup,
   describeTransfer,
   isOfStartup,
@@ -94,15 +95,16 @@ export function transferText(transfer: Transfer): string {
 const timeLeft = (seconds: number | undefined) => (seconds ? `, ${formatRoundedSeconds(seconds)} left` : '');
 
 /**
- * What rank 0 is doing to start. It downloads while it plans and compiles. Two activities leave no room for a bar.
+ * What rank 0 is doing to start, or for which rank it waits. It downloads while it plans and compiles. Two
+ * activities leave no room for a bar.
  * @param showsTime false for a log, which gets a line whenever the text changes
  */
 function startupOf(
-  { phase, report }: JobState,
+  { phase, report, blockedBy }: JobState,
   showsTime = true,
 ): { text: string; share: number | undefined } | undefined {
   if ((phase !== 'Starting' && phase !== 'Restarting') || report === undefined) return undefined;
-  const { compilation, download, loading, estimatedPlans, tokenizedRows } = report;
+  const { compilation, download, loading, estimatedPlans, tokenizedRows, startup } = report;
   const activities: [text: string, share?: number][] = [];
   if (compilation && compilation.done < compilation.total) {
     const { done, total, seconds } = compilation;
@@ -116,6 +118,10 @@ function startupOf(
     const { tensors, total, remainingSeconds } = loading;
     activities.push([`loading the weights, ${tensors}/${total} tensors${timeLeft(remainingSeconds)}`, tensors / total]);
   }
+  const slowest = describeSlowest(startup);
+  // If a rank has not joined, the state of its pod says more.
+  const isOtherAtWork = startup?.slowestRank !== 0 && startup?.phase !== 'starting' && blockedBy === undefined;
+  if (slowest !== undefined && isOtherAtWork) activities.push([slowest]);
   if (activities.length === 0) return undefined;
   return {
     text: activities.map(([text]) => text).join('; '),

@@ -231,7 +231,18 @@ export interface Heartbeat {
   readonly step: number;
   /** Local losses since the last heartbeat. The last one belongs to `step`. */
   readonly losses: readonly number[];
-  readonly totals?: StepTotals | undefined;
+  readonly totals?:
+    | StepTotals
+    | undefined;
+  /** Set until the member trains. */
+  readonly startup?: RankStartup | undefined;
+}
+
+export interface RankStartup {
+  /** A StartupPhase from crds/worker-config.ts. */
+  readonly phase: string;
+  /** Grows whenever the member makes progress. */
+  readonly advances: number;
 }
 
 /** Sums over the steps that a member has run in this attempt. */
@@ -1998,7 +2009,7 @@ export const Start: MessageFns<Start> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { step: 0, losses: [], totals: undefined };
+  return { step: 0, losses: [], totals: undefined, startup: undefined };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -2015,6 +2026,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.totals !== undefined) {
       StepTotals.encode(message.totals, writer.uint32(26).fork()).join();
+    }
+    if (message.startup !== undefined) {
+      RankStartup.encode(message.startup, writer.uint32(34).fork()).join();
     }
     return writer;
   },
@@ -2064,6 +2078,71 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             }
 
             message.totals = StepTotals.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.startup = RankStartup.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseRankStartup(): RankStartup {
+  return { phase: "", advances: 0 };
+}
+
+export const RankStartup: MessageFns<RankStartup> = {
+  encode(message: RankStartup, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.phase !== "") {
+      writer.uint32(10).string(message.phase);
+    }
+    if (message.advances !== 0) {
+      writer.uint32(16).uint32(message.advances);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RankStartup {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRankStartup() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.phase = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.advances = reader.uint32();
             continue;
           }
         }

@@ -15,7 +15,7 @@ import type { Retained } from './retained.ts';
 /** Those of the coordinator are called on rank 0 only. */
 export type GroupHandlers = CoordinatorHandlers &
   Partial<Pick<Announcer, 'onReachability'>> &
-  Pick<MemberOptions, 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
+  Pick<MemberOptions, 'startup' | 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
 
 type CoordinatorHandlers = Omit<CoordinatorOptions, 'group' | 'heartbeatMs' | 'helloMs' | 'clock'>;
 

@@ -17,6 +17,10 @@ export class PhaseTracker {
     this.#log = log;
   }
 
+  get phase(): StartupPhase | 'training' {
+    return this.#phase;
+  }
+
   /** Phases do not overlap: work in the background counts only while the rank waits for it. */
   enter(phase: StartupPhase | 'training'): void {
     const nowMs = this.#clock();

@@ -6,6 +6,7 @@ import {
   describeStraggler,
   describeTransfer,
   type FinalReport,
+  type GroupStartup,
   isOfStartup,
   type Network,
   onlyEvaluates,
@@ -34,7 +35,7 @@ import { formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
-import type { StepTotals } from '../../membership/generated/control.ts';
+import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import { programDirectory } from '../../program/directory.ts';
 import type { StepDone } from '../../step/messages.ts';
@@ -91,6 +92,9 @@ export class Telemetry {
   readonly #transferTimeLeft = timeLeftEstimator(() => this.#context.clock());
   readonly #loadingTimeLeft = timeLeftEstimator(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
+  /** Counts the phases and the progress within them. */
+  #advances = 0;
+  #coordinator: { startup: GroupStartup } | undefined;
   #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
@@ -184,6 +188,7 @@ export class Telemetry {
       ...(reachability && { reachability }),
       ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
+      ...(!this.#ready && this.#coordinator && { startup: this.#coordinator.startup }),
       ...this.#phases.status,
       ...this.#preparation,
       ...(this.#saving && { saving: this.#saving }),
@@ -194,13 +199,25 @@ export class Telemetry {
     return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }
 
+  /** Lets rank 0's status show the startup of all ranks. */
+  follow(coordinator: { startup: GroupStartup } | undefined): void {
+    this.#coordinator = coordinator;
+  }
+
+  /** Undefined once this rank trains. */
+  get startup(): RankStartup | undefined {
+    return this.#ready ? undefined : { phase: this.#phases.phase, advances: this.#advances };
+  }
+
   enter(phase: StartupPhase): void {
+    this.#advances++;
     this.#phases.enter(phase);
   }
 
   progressed({ compilation, download, loading: read, ...preparation }: StartupProgress): void {
     const { log } = this.#context;
     const { tokenizedRows, estimatedPlans } = preparation;
+    this.#advances++;
     if (download) return this.downloading(download);
     if (compilation) this.#compilation.update(compilation);
     if (compilation) this.#phases.compilationStarted();
