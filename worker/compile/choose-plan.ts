@@ -10,6 +10,7 @@ import { fitsPoolSafely, requestsOf } from './budget/replay.ts';
 import { describeChoice, describeSmallPool } from './budget/report.ts';
 import type { Strategy } from './budget/strategy.ts';
 import type { CompiledPlan } from './plan-builder.ts';
+import { largestAutotuningBytes } from './plan-target.ts';
 import type { Planner } from './planner.ts';
 
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
@@ -17,6 +18,7 @@ interface Choice {
   strategy: Strategy;
   /** What the pool was sized for, so that every rank gets the one in which the plan was replayed. */
   reservedForBytes: number;
+  autotuningBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
   note?: string | undefined;
   /** The strategy that `Auto` might prefer at another bandwidth. */
@@ -25,7 +27,7 @@ interface Choice {
   estimate?: Candidate | undefined;
 }
 
-interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes'> {
+interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
   /** Set if a pool was reserved for the plan. */
   poolBytes?: number | undefined;
   isStored?: true;
@@ -52,8 +54,8 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const key = keyOf(planner);
     const stored = await store?.get(key);
     if (stored !== undefined) {
-      const { reservedForBytes, ...choice } = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      const poolBytes = request.reservePool?.(reservedForBytes);
+      const { reservedForBytes, autotuningBytes, ...choice } = JSON.parse(Buffer.from(stored).toString()) as Choice;
+      const poolBytes = request.reservePool?.(reservedForBytes, autotuningBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) {
@@ -95,7 +97,9 @@ async function searchAndCompile(
   if (!isWorthCompiling) throw await refusal(estimated, true);
 
   const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
-  const poolBytes = request.reservePool?.(estimatedBytes);
+  const step = request.reservePool && target.compiler && (await planner.builder.orderStep(estimated.strategy));
+  const autotuningBytes = largestAutotuningBytes(step?.nodes ?? []);
+  const poolBytes = request.reservePool?.(estimatedBytes, autotuningBytes);
   const limitBytes = Math.min(budgetBytes, poolBytes ?? Infinity);
   const verify = async (strategy: Strategy) => {
     const plan = await compile(strategy);
@@ -111,6 +115,7 @@ async function searchAndCompile(
   const choice = {
     strategy: chosen.strategy,
     reservedForBytes: estimatedBytes,
+    autotuningBytes,
     note: chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
     rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
     estimate: chosen,

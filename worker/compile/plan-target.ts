@@ -1,6 +1,8 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
+import { tensorBytes } from '../engine/computation.ts';
 import {
   allowancesOf,
+  autotuningBytesOf,
   capacityOf,
   defaultBudgetOf,
   type GpuMemory,
@@ -11,7 +13,8 @@ import { type Compiler, computationOf, type Engine, type EngineSettings, type Me
 import { type GpuModel, gpuModelOf } from '../engine/gpu-models.ts';
 import { EngineError } from '../errors/engine-error.ts';
 import { formatBytes } from '../format.ts';
-import type { Graph, Node, Value } from '../graph/graph.ts';
+import { type Graph, inputsOf, type Node, type Value } from '../graph/graph.ts';
+import { isContraction } from '../graph/kernel-kinds.ts';
 import { estimateSegmentBytes } from './segments/estimate-bytes.ts';
 
 /** What the planner needs to know about an engine. */
@@ -46,9 +49,10 @@ export interface MemoryOptions {
   requestedBudgetBytes?: number | undefined;
   /**
    * Sizes a GPU's pool for a plan, before that is compiled. Returns the pool's size, which is at least `peakBytes`.
+   * @param autotuningBytes see {@link largestAutotuningBytes}
    * @throws EngineError `outOfMemory` if other processes hold too much of the GPU
    */
-  reservePool?: ((peakBytes: number) => number) | undefined;
+  reservePool?: ((peakBytes: number, autotuningBytes?: number) => number) | undefined;
 }
 
 /** A plan's predicted peak, and the pool that it got. */
@@ -57,8 +61,8 @@ export interface PoolSizes {
   poolBytes: number;
 }
 
-/** XLA needs a little memory just to open the GPU. */
-const minPoolBytes = 64 * 2 ** 20;
+/** Opening the GPU compiles a tiny convolution, whose autotuning takes 64 MiB of red zones. */
+const minPoolBytes = 128 * 2 ** 20;
 
 /**
  * Resolves `memory.budget`. There is no default on a CPU, and no budget exceeds the capacity of a GPU.
@@ -76,11 +80,12 @@ export function memoryOptionsOf(
   if (memory === undefined) return { budgetBytes: requestedBytes };
   const budgetBytesOn = (on: Ranks) => Math.min(capacityOf(memory, on), requestedBytes ?? defaultBudgetOf(memory, on));
   const budgetBytes = budgetBytesOn(ranks);
-  const reservePool = (peakBytes: number) => {
+  const reservePool = (peakBytes: number, autotuningBytes?: number) => {
     const freeBytes = pool?.freeBytes();
     // A budget that the user has set is all available to the plan, even if its estimate is too low.
     const plannedBytes = requestedBytes === undefined ? peakBytes : budgetBytes;
-    const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityOf(memory, ranks, freeBytes)));
+    const capacityBytes = capacityOf(memory, ranks, freeBytes);
+    const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityBytes, autotuningBytes));
     const poolBytes = pool?.reserve(wantedBytes) ?? wantedBytes;
     onReserved?.({ peakBytes, poolBytes });
     if (poolBytes >= peakBytes) return poolBytes;
@@ -93,6 +98,15 @@ export function memoryOptionsOf(
     );
   };
   return { budgetBytes, budgetBytesOn, requestedBudgetBytes: requestedBytes, reservePool };
+}
+
+/** The most memory that autotuning takes for one op of these segments. */
+export function largestAutotuningBytes(segments: readonly Node[]): number {
+  const sizes = segments.map(computationOf).flatMap(({ calls, values }) => {
+    const sizesOf = (ids: readonly number[]) => ids.map((id) => tensorBytes(values[id]!));
+    return calls.filter(isContraction).map((call) => autotuningBytesOf(sizesOf(inputsOf(call)), sizesOf(call.outputs)));
+  });
+  return sizes.reduce((largest, bytes) => Math.max(largest, bytes), 0);
 }
 
 /** Sizes the nodes of a step without compiling them. */

@@ -239,6 +239,20 @@ describe('Planner', function () {
       assert.deepEqual((await eventsOfRank(estimatedBytes)).events, [...events, compiledBytes]);
     });
 
+    it('leaves room to autotune the largest op, also with a stored plan', async () => {
+      const entries = new Map<string, Uint8Array>();
+      const choices = {
+        get: async (key: string) => entries.get(key),
+        put: async (key: string, value: Uint8Array) => void entries.set(key, value),
+      };
+      const asked: unknown[] = [];
+      const reservePool = (_: number, autotuningBytes?: number) => asked.push(autotuningBytes) && 2 ** 33;
+      for (const _ of ['searched', 'stored']) await inPool(2 ** 33, { choices, reservePool });
+      // The input and two copies of the output, the weight, four pairs of red zones, and the workspace.
+      const expected = 4 * (3 * fixed.batchSize * units + units ** 2) + 4 * 2 ** 24 + 2 ** 30;
+      assert.deepEqual(asked, [expected, expected]);
+    });
+
     it('plans again, and says why, if the compiled plan exceeds it', async () => {
       const poolBytes = Math.floor(0.9 * peakBytes(await inPool(2 ** 33)));
       const planned = await inPool(poolBytes);

@@ -63,6 +63,11 @@ describe("the account of a GPU's memory", () => {
     assert.equal(poolBytesOf(68 * gib, 72 * gib), 70 * gib);
   });
 
+  it('grows for the autotuning of a large op, up to the capacity', () => {
+    const pools = [5, 14, 80].map((autotuningGib) => poolBytesOf(8 * gib, 72 * gib, autotuningGib * gib) / gib);
+    assert.deepEqual(pools, [11, 14, 72]);
+  });
+
   it('names every size', () => {
     const pool = { poolBytes: 68 * gib, peakBytes: 63 * gib, collectiveBytes: 9 * gib };
     assert.equal(

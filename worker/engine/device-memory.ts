@@ -91,17 +91,30 @@ export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
   return Math.min(capacityOf(gpu, ranks), Math.floor(0.9 * gpu.totalBytes));
 }
 
-/** The most that a pool exceeds its plan by. Autotuning needs memory even if the plan is tiny. */
+/** XLA's autotuner puts each buffer between two red zones of 8 MiB. */
+const redZonesBytes = 16 * 2 ** 20;
+/** Assumed for the workspace. XLA drops a candidate whose workspace does not fit, after waiting 10 s for memory. */
+const autotuningWorkspaceBytes = gib;
+
+/** What XLA takes from the pool to autotune one matmul or convolution: its operands, and two copies of its result. */
+export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: readonly number[]): number {
+  const sizes = [...operandSizes, ...resultSizes, ...resultSizes];
+  return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
+}
+
+/** The most that a pool exceeds its plan by, unless one op needs more to be autotuned. */
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
  * The size of the pool for a plan. Half of the spare capacity stays outside, since the allowances may be too low just
  * as the plan may, and a small job leaves most of the GPU to other processes.
+ * @param autotuningBytes of the plan's largest op. The pool holds nothing else while the plan compiles.
  */
-export function poolBytesOf(plannedBytes: number, capacityBytes: number): number {
+export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
   if (plannedBytes >= capacityBytes) return capacityBytes;
   const maxHeadroomBytes = maxPoolHeadroom.bytes + maxPoolHeadroom.share * plannedBytes;
-  return Math.floor(plannedBytes + Math.min(maxHeadroomBytes, (capacityBytes - plannedBytes) / 2));
+  const usualBytes = Math.floor(plannedBytes + Math.min(maxHeadroomBytes, (capacityBytes - plannedBytes) / 2));
+  return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
 
 /** The parts of an account, which add up to the GPU's memory. */

@@ -21,6 +21,6 @@ describe('bench device-memory on the emulated GPU @native', function () {
     const compiledMiB = outsideBytes.compiled / 2 ** 20;
     const trainedMiB = outsideBytes.trained / 2 ** 20;
     assert.ok(compiledMiB >= 3400 && trainedMiB > compiledMiB && trainedMiB < 3500, `${compiledMiB}, ${trainedMiB}`);
-    assert.match(problems[0]!, /^the memory outside the pool is 3\.\d+ GiB, not 3\.2\d GiB$/);
+    assert.match(problems.join(), /^the memory outside the pool is 3\.\d+ GiB, not 3\.2\d GiB$/);
   });
 });

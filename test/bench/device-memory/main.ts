@@ -39,6 +39,11 @@ export interface Result {
   outsideBytes: { compiled: number; trained: number };
   /** Those of a training step. */
   executables: number;
+  /**
+   * An upper bound of the memory outside the pool with {@link maxExecutables}. It fails nothing, because it also scales
+   * what cuBLAS and cuDNN load only once.
+   */
+  largestJobBytes: number;
   stepSeconds: number;
   problems: string[];
 }
@@ -101,7 +106,6 @@ async function measure(engine: Engine, availableBytes: number, isTiny: boolean):
     ["the allocator's peak", allocatorPeakBytes!, account.peakBytes],
     ['the pool', allocatorReservedBytes!, account.poolBytes],
     ['the memory outside the pool', trained, account.contextBytes + account.executablesBytes],
-    [`the same with ${maxExecutables} executables`, largestJobBytes, account.contextBytes + account.executablesBytes],
   ] as const;
   return {
     account,
@@ -109,6 +113,7 @@ async function measure(engine: Engine, availableBytes: number, isTiny: boolean):
     allocatorPeakBytes: allocatorPeakBytes!,
     outsideBytes: { compiled, trained },
     executables,
+    largestJobBytes,
     stepSeconds: windowSeconds,
     problems: limits
       .filter(([, bytes, plannedBytes]) => bytes > plannedBytes)

@@ -73,6 +73,25 @@ describe('workers on emulated GPUs', function () {
     });
   }
 
+  it('are bitwise identical on 2 × 2 ranks with Hybrid after repeated kills @long', async () => {
+    const kills = Number(process.env['KILLS'] ?? 5);
+    const options = { ...dense, ...twoByTwo, program: programNamed('interrupted'), sharding: 'Hybrid' } as const;
+    const job = await rig.onGpus({ ...options, steps: 8 * (kills + 2) });
+    for (const attempt of range(kills).map((at) => at + 1)) {
+      const workers = rig.start({ ...job, attempt, env: { ...job.env, HANGS_AT_STEP: String(8 * attempt + 6) } });
+      // A kill hits either the first step, which loads the kernels, or the steps after a checkpoint.
+      await workers[0]!.waitForOutput(attempt % 2 === 0 ? /from step [1-9]\d* to/ : /wrote \S+step-/);
+      const victim = attempt % 4;
+      process.kill(rankPids(workers[victim >> 1]!)[victim % 2]!, 'SIGKILL');
+      const other = await workers[1 - (victim >> 1)]!.ended;
+      assert.deepEqual([other.code, other.termination?.blamedRank], [10, victim], outputs(workers));
+      await workers[victim >> 1]!.ended;
+    }
+    const resumed = await complete(rig, { ...job, attempt: kills + 1 });
+    assert.match(outputs(resumed.workers), /from step [1-9]\d* to/);
+    assert.equal(resumed.digest, (await complete(rig, { ...job, jobUid: 'undisturbed' })).digest);
+  });
+
   function expertsJob(parameters: Record<string, unknown> = {}): WorkerGroupOptions {
     const model = path.join(rig.directory, 'model');
     cpSync(fixture('qwen3_moe'), model, { recursive: true });

@@ -11,6 +11,7 @@ export interface Item {
   gpus?: 'all' | 'several';
   /** Python modules. */
   imports?: readonly string[];
+  env?: Readonly<Record<string, string>>;
 }
 
 const tests = (name: string, titles: RegExp, timeoutSeconds: number, needs: Partial<Item> = {}): Item => ({
@@ -41,7 +42,7 @@ const halves = '--models gpt2,vit,resnet50 --memory-budgets 2618Mi,2670Mi,1477Mi
 
 const named: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
-  bench('device-memory', 'device-memory', 39, '', { imports: [], timeoutSeconds: 120 }),
+  bench('device-memory', 'device-memory', 39, '', { imports: [] }),
   // Tests of what has never run on a GPU, or has failed. The short ones that others build on come first.
   tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
   tests('quantization', /^block quantization/, 120),
@@ -121,7 +122,10 @@ export const items: readonly Item[] = [
     { timeoutSeconds: 600 },
   ),
   bench('memory-budget', `pytorch ${halves} --sides hayate,pytorch,checkpointing --modes compile`, 70),
-  bench('tf32', 'pytorch --models resnet50,alexnet,vgg16 --precision tf32 --modes eager', 70),
+  // With XLA's warnings, the report counts the candidates of the autotuner that did not fit.
+  bench('tf32', 'pytorch --models resnet50,alexnet,vgg16 --precision tf32 --modes eager', 70, undefined, {
+    env: { TF_CPP_MIN_LOG_LEVEL: '1' },
+  }),
   bench('largest', 'largest', 100),
 ];
 

@@ -62,13 +62,14 @@ describe('a run of gpu-report @linux', () => {
       task('a', `console.log('${event}'); process.exit(1)`, 50, 'tests'),
       task('b', 'setInterval(() => {}, 1000)', 0.2),
       task('no-tests', '', 50, 'tests'),
-      task('no-figures', ''),
+      task('no-figures', `console.error('Allocator (GPU_0_bfc) ran out of memory trying to allocate 9GiB')`),
       measuring('c'),
     ];
     await run(tasks, reportOf());
     assert.deepEqual(statuses(), ['a failed', 'b timed out', 'no-tests skipped', 'no-figures failed', 'c passed']);
     assert.partialDeepStrictEqual(readReport(options().file).items, {
       a: { tests: { 's t': 'wrong' } },
+      'no-figures': { allocatorStalls: 1 },
       c: { figures: [7] },
     });
   });

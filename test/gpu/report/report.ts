@@ -13,6 +13,8 @@ const outcome = z.object({
   reason: z.string().optional(),
   /** By full title: `passed`, or the error. */
   tests: z.record(z.string(), z.string()).optional(),
+  /** How often XLA has warned that its allocator gave up, which takes 10 s. Only some items show its warnings. */
+  allocatorStalls: z.int().optional(),
   /** Other tests ran at the same time. */
   wasConcurrent: z.boolean().optional(),
   /** The arguments of `npm run bench`, and the `results` of its JSON document. */

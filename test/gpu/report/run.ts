@@ -87,7 +87,9 @@ async function runTask(task: Runnable, { file, logDirectory, signal }: RunOption
   if (!hasEnded && !timeout.aborted) return undefined;
   const seconds = Math.round((performance.now() - startedMs) / 1000);
   const text = readFileSync(logFile, 'utf8').replaceAll(root, '.');
-  return { ...outcomeOf(task, hasEnded ? child.exitCode === 0 : undefined, text), seconds };
+  const outcome = outcomeOf(task, hasEnded ? child.exitCode === 0 : undefined, text);
+  const allocatorStalls = text.match(/ran out of memory trying to allocate/g)?.length;
+  return { ...outcome, seconds, ...(allocatorStalls && { allocatorStalls }) };
 }
 
 /** Workers and MPS daemons leave their process group, but keep their environment. */

@@ -31,6 +31,7 @@ export function taskOf(item: Item, { gpus, python, modules, testFiles, env }: Ho
     timeoutSeconds: item.timeoutSeconds * (first ? 1 : dryRunSlowdown),
     env: {
       ...env,
+      ...item.env,
       CUDA_VISIBLE_DEVICES: visible,
       HAYATE_ENGINE: '',
       HAYATE_TEST_DEVICE: first ? 'gpu' : 'cpu',

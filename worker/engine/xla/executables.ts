@@ -39,16 +39,28 @@ export class Executables {
     const queue = [...missing.values()].sort((a, b) => a.text.length - b.text.length);
     const progress = { done: 0, cached: 0, total: queue.length };
     onProgress?.({ ...progress });
+    const add = async (module: Module) => {
+      const [executable, isCached] = await this.#loadOrCompile(module, store);
+      this.#byKey.set(module.key, executable);
+      progress.done += 1;
+      progress.cached += isCached ? 1 : 0;
+      onProgress?.({ ...progress });
+    };
+    // Concurrent compilations autotune from one pool, and XLA does not wait for memory. So a module that runs out of
+    // memory is compiled again alone.
+    const crowdedOut: Module[] = [];
     const work = async () => {
       for (let module = queue.pop(); module !== undefined; module = queue.pop()) {
-        const [executable, isCached] = await this.#loadOrCompile(module, store);
-        this.#byKey.set(module.key, executable);
-        progress.done += 1;
-        progress.cached += isCached ? 1 : 0;
-        onProgress?.({ ...progress });
+        try {
+          await add(module);
+        } catch (error) {
+          if (!(error instanceof EngineError && error.code === 'outOfMemory')) throw error;
+          crowdedOut.push(module);
+        }
       }
     };
     await Promise.all(Array.from({ length: this.#concurrency }, work));
+    for (const module of crowdedOut) await add(module);
     // On a GPU, each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in
     // every call.
     const used = new Set<string>();

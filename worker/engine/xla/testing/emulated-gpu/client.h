@@ -100,6 +100,23 @@ class Client {
     return outputs;
   }
 
+  // Like XLA's autotuner, holds the operands of one op at a time between red zones, and two copies of its result. Other
+  // modules may be autotuned meanwhile, and a failed allocation is not retried.
+  void Autotune(std::string_view module) {
+    constexpr size_t kRedZonesBytes = 16 * kMiB;
+    const std::chrono::milliseconds duration(Setting("EMULATED_GPU_AUTOTUNING_MS", 10));
+    if (duration.count() == 0) return;
+    for (std::vector<TensorType>& tensors : ParseAutotunedOps(module)) {
+      tensors.push_back(tensors.back());
+      std::vector<std::shared_ptr<char>> held;
+      for (const TensorType& tensor : tensors) {
+        const size_t bytes = tensor.bytes() + kRedZonesBytes;
+        if (held.emplace_back(pool.Allocate(bytes)) == nullptr) ThrowOutOfMemory(bytes);
+      }
+      std::this_thread::sleep_for(duration);
+    }
+  }
+
   Pool pool;
   void* const compute_handle = streams.Add(NewStream());
 
@@ -138,6 +155,10 @@ class Client {
       if (const auto memory = pool.Allocate(bytes)) return memory;
       std::this_thread::sleep_for(std::chrono::milliseconds(10));
     }
+    ThrowOutOfMemory(bytes);
+  }
+
+  [[noreturn]] static void ThrowOutOfMemory(size_t bytes) {
     throw PJRT_Error{PJRT_Error_Code_RESOURCE_EXHAUSTED,
                      "Out of memory while trying to allocate " + std::to_string(bytes) + " bytes."};
   }

@@ -38,7 +38,8 @@ describe('the emulated GPU @native', () => {
       upload(40); report();
       try { upload(9); } catch ({ code }) { console.log(code); }`;
     // 70 MiB are left beside the context, and the stream probe takes a region of 2.
-    assert.deepEqual(await reportsOf(script, { memoryMiB: 1024, contextMiB: 520, othersMiB: 434 }), [
+    const gpu = { memoryMiB: 1024, contextMiB: 520, othersMiB: 434, autotuningMs: 0 };
+    assert.deepEqual(await reportsOf(script, gpu), [
       // 5 MiB take a region of 8, whose rest is too small to split off.
       '8 10',
       '8 10',
@@ -47,5 +48,27 @@ describe('the emulated GPU @native', () => {
       '65 67',
       'outOfMemory',
     ]);
+  }).timeout(300_000);
+
+  it('autotunes from the pool, which Executables leaves to one module if several do not fit', async () => {
+    // Autotuning this matmul takes two results of about 64 MiB, and 64 MiB of red zones.
+    const script = `
+      import { Executables } from '${import.meta.dirname}/../../executables.ts';
+      const matMul = (rows) => ({
+        values: [[rows, 2], [2, 4096], [rows, 4096]].map((shape) => ({ shape, type: 'f32' })),
+        parameters: [0, 1],
+        calls: [{ kernel: 'BatchMatMul', inputs: { a: 0, b: 1 }, attrs: {}, outputs: [2] }],
+        results: [2],
+        updates: [],
+      });
+      client.pool.reserve(250 * mib);
+      let compilations = 0;
+      const compile = client.compile.bind(client);
+      client.compile = (...parameters) => (compilations++, compile(...parameters));
+      const executables = new Executables(client, { device: 'gpu', precision: 'float32' }, 2);
+      await executables.compile([4096, 4097].map(matMul), {});
+      console.log(compilations > 2 ? 'retried' : 'not retried');
+      await executables.compile([matMul(8192)], {}).catch(({ code }) => console.log(code));`;
+    assert.deepEqual(await reportsOf(script, { autotuningMs: 3000 }), ['retried', 'outOfMemory']);
   }).timeout(300_000);
 });

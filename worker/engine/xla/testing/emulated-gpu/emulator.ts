@@ -25,6 +25,10 @@ const variables = {
   communicatorMiB: 'EMULATED_NCCL_COMMUNICATOR_MIB',
   /** Of each kind of collective on a communicator, from its first use. By default 64. */
   connectionMiB: 'EMULATED_NCCL_CONNECTION_MIB',
+  /** How long compiling holds the memory of each matmul and convolution. By default 10. With 0, it takes none. */
+  autotuningMs: 'EMULATED_GPU_AUTOTUNING_MS',
+  /** How long an abort blocks once the streams have drained. By default 200. */
+  abortMs: 'EMULATED_NCCL_ABORT_MS',
   /** With 0, all results are zero, so that a large job takes neither the time nor the memory of the host. */
   computes: 'EMULATED_GPU_COMPUTES',
   /** A file that lists all allocations from the driver. See {@link readLedger}. */

@@ -157,8 +157,13 @@ class Group : public std::enable_shared_from_this<Group> {
     last_of_process = last_ = Gpu().Record(stream);
   }
 
+  // Like NCCL, ends this communicator's collectives at once, and then frees its memory. That waits for all streams, and
+  // so for the collectives of other communicators. The peers notice only afterwards.
   void Abort() {
     is_aborted_ = true;
+    Gpu().AwaitKernelLoads();
+    Gpu().Synchronize();
+    std::this_thread::sleep_for(std::chrono::milliseconds(Setting("EMULATED_NCCL_ABORT_MS", 200)));
     mailboxes_[rank]->Leave();
   }
 

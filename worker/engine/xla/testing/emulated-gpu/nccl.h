@@ -191,8 +191,10 @@ int ncclCommGetAsyncError(void* handle, Result* state) {
   return 0;
 }
 int ncclCommAbort(void* handle) {
-  const std::lock_guard lock(nccl_mutex);
-  return communicators.Remove(handle, __func__)->group->Abort(), 0;
+  std::unique_lock lock(nccl_mutex);
+  const auto communicator = communicators.Remove(handle, __func__);
+  lock.unlock();
+  return communicator->group->Abort(), 0;
 }
 int ncclAllReduce(const void* from, void* to, size_t elements, DataType type, int sum, void* c, void* stream) {
   if (from != to || sum != 0) return kInvalidUsage;

@@ -157,7 +157,9 @@ inline void Serve(PJRT_Buffer_ToHostBuffer_Args& args) {
 }
 
 inline void Serve(PJRT_Client_Compile_Args& args) {
-  args.executable = LoadModule(args.client, {args.program->code, args.program->code_size});
+  std::unique_ptr<PJRT_LoadedExecutable> loaded(LoadModule(args.client, {args.program->code, args.program->code_size}));
+  args.client->Autotune(loaded->module);
+  args.executable = loaded.release();
 }
 inline void Serve(PJRT_Executable_Serialize_Args& args) {
   args.serialized_executable = new PJRT_SerializedExecutable{std::string(kSerializedPrefix) + args.executable->module};

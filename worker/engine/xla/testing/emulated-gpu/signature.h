@@ -68,4 +68,22 @@ inline Signature ParseSignature(std::string_view module) {
   return signature;
 }
 
+// The operands and then the result of each matmul and convolution, from the function type that ends the op.
+inline std::vector<std::vector<TensorType>> ParseAutotunedOps(std::string_view module) {
+  constexpr std::string_view kTensor = "tensor<";
+  std::vector<std::vector<TensorType>> ops;
+  for (const std::string_view name : {"stablehlo.dot_general", "stablehlo.convolution"}) {
+    for (size_t at = module.find(name); at != module.npos; at = module.find(name, at + 1)) {
+      std::string_view types = module.substr(module.find(": (", at));
+      types = types.substr(0, types.find('\n'));
+      auto& tensors = ops.emplace_back();
+      while (types.find(kTensor) != types.npos) {
+        types.remove_prefix(types.find(kTensor) + kTensor.size());
+        tensors.push_back(ParseTensorType(types));
+      }
+    }
+  }
+  return ops;
+}
+
 }  // namespace emulated

@@ -69,6 +69,16 @@ class Scheduler {
     if (fence != nullptr) AwaitCondition([&] { return fence->is_reached.load(); });
   }
 
+  // Waits for the work that all streams have now.
+  void Synchronize() {
+    std::unique_lock lock(mutex_);
+    const std::vector<Stream> busy = busy_;
+    lock.unlock();
+    std::vector<Fence> fences;
+    for (const Stream& stream : busy) fences.push_back(Record(stream));
+    for (const Fence& fence : fences) Await(fence);
+  }
+
   // Like CUDA, loading a kernel waits for all streams, and blocks the event calls of other threads meanwhile.
   void LoadKernel() {
     loads_++;
