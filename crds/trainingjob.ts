@@ -379,11 +379,14 @@ export const trainingJobStatus = z.object({
       totalBytes: z.int().optional(),
       loadedTensors: z.int().optional(),
       totalTensors: z.int().optional(),
+      advances: z.int().optional(),
+      slowestRank: z.int32().optional(),
+      phase: z.string().max(64).optional(),
       time,
     })
     .optional()
     .describe(
-      'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed.',
+      'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed.',
     ),
   succeededDependencies: succeededDependencies.optional(),
   scheduling: schedulingStatus.optional(),

@@ -991,7 +991,7 @@ spec:
                       format: date-time
                 preparation:
                   type: object
-                  description: "Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. time: when a count last changed."
+                  description: "Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed."
                   required:
                     - attempt
                     - time
@@ -1019,6 +1019,17 @@ spec:
                     totalTensors:
                       type: integer
                       format: int64
+                    advances:
+                      type: integer
+                      format: int64
+                    slowestRank:
+                      type: integer
+                      minimum: -2147483648
+                      maximum: 2147483647
+                      format: int32
+                    phase:
+                      type: string
+                      maxLength: 64
                     time:
                       type: string
                       format: date-time

@@ -250,10 +250,11 @@ function decimal(value: number, digits = 6): string {
 }
 
 function preparationIn(report: WorkerReport): Observed['preparation'] {
-  const { job, tokenizedRows, estimatedPlans, download, loading } = report;
-  if ((tokenizedRows ?? estimatedPlans ?? download ?? loading) === undefined) return undefined;
+  const { job, startup, tokenizedRows, estimatedPlans, download, loading } = report;
+  if ((startup ?? tokenizedRows ?? estimatedPlans ?? download ?? loading) === undefined) return undefined;
   return {
     attempt: job.attempt,
+    ...startup,
     ...(tokenizedRows !== undefined && { tokenizedRows }),
     ...(estimatedPlans !== undefined && { estimatedPlans }),
     ...(download && { downloadedBytes: download.bytes, totalBytes: Math.round(download.totalBytes) }),

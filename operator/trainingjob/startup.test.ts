@@ -92,6 +92,25 @@ describe('a job that tokenizes its data and downloads its weights', () => {
   });
 });
 
+describe('a job whose rank 0 waits for another rank', () => {
+  it('times out only after limits.startupSeconds without progress of any rank, and names the slowest', () => {
+    const cluster = stuckCluster('ContainerCreating');
+    for (const name of cluster.podNames) cluster.run(name, false);
+    for (const advances of [1, 2, 3]) {
+      const startup = { advances, slowestRank: 1, phase: 'data' };
+      cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 0, totalSteps: 9, engine: 'xla', startup };
+      cluster.reconcile();
+      cluster.nowMs += 800 * second;
+      cluster.reconcile();
+      assert.partialDeepStrictEqual(cluster.status.preparation, startup);
+    }
+    assert.deepEqual([cluster.status.progress, cluster.status.failures], [undefined, undefined]);
+    cluster.nowMs += 100 * second;
+    cluster.reconcile();
+    assert.match(cluster.status.failures?.[0]?.message ?? '', /\(900 s\): rank 1 is the slowest \(reading the data\)/);
+  });
+});
+
 describe('a job that compiles', () => {
   /** Compiles one executable every 800 s. */
   function compiling(executables: number) {

@@ -1,5 +1,6 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { describeSlowest } from '@hayate/crds/worker-config.ts';
 import type { Pod, Volume } from '../kube/core.ts';
 import { conditionOf, type DesiredCondition, startMessage } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
@@ -86,9 +87,9 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
 export function preparationOf({ status, preparation: reported, nowMs }: Observed): TrainingJobStatus['preparation'] {
   const known = status.preparation?.attempt === status.attempt ? status.preparation : undefined;
   if (reported === undefined || reported.attempt !== status.attempt) return known;
-  const counts = ['tokenizedRows', 'estimatedPlans', 'downloadedBytes', 'loadedTensors'] as const;
-  const isSame = counts.every((count) => known?.[count] === reported[count]);
-  return isSame ? known : { ...reported, time: timestamp(nowMs) };
+  const counts = ['advances', 'tokenizedRows', 'estimatedPlans', 'downloadedBytes', 'loadedTensors'] as const;
+  const isSame = known !== undefined && counts.every((count) => known[count] === reported[count]);
+  return { ...reported, time: isSame ? known.time : timestamp(nowMs) };
 }
 
 /** Time at which a pod was scheduled, or undefined if it has no node. */
@@ -167,7 +168,9 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   const problem = state.kind === 'waiting' ? state.problem : advice;
   const { startupSeconds } = job.spec.limits;
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
-  const message = problem === undefined ? late : `${late}: ${problem}`;
+  const slowest = describeSlowest(observed.preparation);
+  const details = [slowest, problem].filter((each) => each !== undefined).join('; ');
+  const message = details === '' ? late : `${late}: ${details}`;
   if (stuck !== undefined && status.progress === undefined && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);

@@ -7,7 +7,15 @@ import { knownReason, warningConditions } from '@hayate/crds/warnings.ts';
 import { describeStraggler, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { EventContent } from '../../kube/events.ts';
-import { conditionOf, type DesiredCondition, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
+import {
+  conditionOf,
+  type DesiredCondition,
+  isBetweenAttempts,
+  isFinished,
+  isTrue,
+  warning,
+  withConditions,
+} from '../conditions.ts';
 import { type Job, selectorOf } from '../desired/labels.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import { loweredBudgetCondition } from '../failure/memory-retries.ts';
@@ -37,7 +45,8 @@ export function completeStatus(
     ...loweredBudgetCondition(observed.job, status),
   ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
-  if (next.phase !== 'Starting') {
+  const isStarting = (next.phase === 'Starting' || next.phase === 'Restarting') && !isBetweenAttempts(next);
+  if (!isStarting) {
     delete next.compilation;
     delete next.preparation;
   }
