@@ -18,9 +18,15 @@ describe('planReading', () => {
         });
         assert.ok(readers.length > 0);
         const expected = readers.map((_, index) => ({ index, count: readers.length }));
-        assert.deepEqual(readers.map((each) => shares[each]!.reader), expected);
+        assert.deepEqual(
+          readers.map((each) => shares[each]!.reader),
+          expected,
+        );
         const hasOwnReader = canRead.some((reads, each) => reads && copyOf(each) === copyOf(rank));
-        assert.equal(readers.every((each) => copyOf(each) === copyOf(rank)), hasOwnReader);
+        assert.equal(
+          readers.every((each) => copyOf(each) === copyOf(rank)),
+          hasOwnReader,
+        );
       }
     });
     fc.assert(property);

@@ -168,7 +168,8 @@ export async function distribute(
   const sending = routes.map(async ({ via, first, end, depth }) => {
     const isOneCopy = Math.floor(first / count) === Math.floor((end - 1) / count);
     const part = isOneCopy ? within(piece, { first: heldBy(first).first, end: heldBy(end - 1).end }) : piece;
-    if (depth >= piece.depth && part.data.length > 0) await send(ranks.first + via, { ...part, ranks, depth: depth + 1 });
+    if (depth >= piece.depth && part.data.length > 0)
+      await send(ranks.first + via, { ...part, ranks, depth: depth + 1 });
   });
   await Promise.all(sending);
 }

@@ -41,7 +41,8 @@ export class LocalJob implements AsyncDisposable {
       const home = this.#homeOf(pod % workers.replicas, 1 + Math.floor(pod / workers.replicas));
       mkdirSync(path.join(home, 'hayate'), { recursive: true });
       // These are part of the image.
-      for (const each of ['native', 'modules']) symlinkSync(cacheRoot(process.env, each), path.join(home, 'hayate', each));
+      for (const each of ['native', 'modules'])
+        symlinkSync(cacheRoot(process.env, each), path.join(home, 'hayate', each));
       symlinkSync(executables, path.join(home, 'hayate/executables'));
     }
     const label = (key: string) => ({ fieldRef: { fieldPath: `metadata.labels['hayate.dev/${key}']` } });
@@ -54,7 +55,11 @@ export class LocalJob implements AsyncDisposable {
       { name: 'HF_HUB_CACHE', value: `${home}/huggingface/hub` },
     ];
     const template = { spec: { containers: [{ name: 'worker', env }] } };
-    const job = { workers: { ...workers, template }, ...spec, training: { program: { builtin: 'causal-lm' }, ...training } };
+    const job = {
+      workers: { ...workers, template },
+      ...spec,
+      training: { program: { builtin: 'causal-lm' }, ...training },
+    };
     const manifest = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec: job };
     writeFileSync(path.join(this.#folder, 'job.json'), JSON.stringify(manifest));
     const cli = path.join(checkout, 'deploy/cli/hayate.js');
@@ -66,7 +71,8 @@ export class LocalJob implements AsyncDisposable {
 
   /** Waits until every rank has ended the first step of its `start`th attempt. Returns their phases by rank. */
   async started(start: number): Promise<Phases[]> {
-    const linesOf = (rank: number) => this.#lines().filter((line) => line.rank === rank && /^first step/.test(line.msg));
+    const linesOf = (rank: number) =>
+      this.#lines().filter((line) => line.rank === rank && /^first step/.test(line.msg));
     const ranks = Array.from({ length: this.#ranks }, (_, rank) => rank);
     await this.#until(() => ranks.every((rank) => linesOf(rank).length >= start));
     return ranks.map((rank) => {
@@ -90,7 +96,9 @@ export class LocalJob implements AsyncDisposable {
   /** Kills the process of a pod with one rank. */
   kill(index: number): void {
     const isOfPod = (file: string) => readOptional(file)?.includes(`XDG_CACHE_HOME=${this.#homeOf(index, '')}`);
-    const pids = globSync('/proc/[0-9]*/environ').filter(isOfPod).map((file) => Number(file.split('/')[2]));
+    const pids = globSync('/proc/[0-9]*/environ')
+      .filter(isOfPod)
+      .map((file) => Number(file.split('/')[2]));
     process.kill(Math.min(...pids), 'SIGKILL');
   }
 

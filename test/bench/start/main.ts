@@ -4,7 +4,15 @@
  * and `--directory` keeps the models and the executables for later runs. Needs Linux, XLA for CPUs, the Hub, and 12 GiB
  * of memory.
  */
-import { copyFileSync, existsSync, mkdirSync, mkdtempDisposableSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempDisposableSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { parseArgs } from 'node:util';
@@ -42,7 +50,11 @@ export async function run(argv: string[]): Promise<void> {
   using temporary = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-start-'));
   const directory = path.resolve(values.directory ?? temporary.path);
   mkdirSync(directory, { recursive: true });
-  const setup = { checkout: path.resolve(values.checkout), directory, repeats: integerOption('repeats', values.repeats, 1, 9) };
+  const setup = {
+    checkout: path.resolve(values.checkout),
+    directory,
+    repeats: integerOption('repeats', values.repeats, 1, 9),
+  };
   const results = await Array.fromAsync(selected, async ([part, measure]) => ({ part, ...(await measure(setup)) }));
   const document = { bench: 'start', settings: values, machine: thisMachine(), results };
   console.log(values.json ? JSON.stringify(document) : JSON.stringify(results, null, 2));

@@ -85,7 +85,12 @@ export async function connectWithTls(
   signal: AbortSignal,
 ): Promise<Socket> {
   const verification = { servername: tlsServerName, rejectUnauthorized: true };
-  const socket = connect({ ...address, ...contextOptions(credentials), ...verification, ALPNProtocols: [streamProtocol] });
+  const socket = connect({
+    ...address,
+    ...contextOptions(credentials),
+    ...verification,
+    ALPNProtocols: [streamProtocol],
+  });
   try {
     await once(socket, 'secureConnect', { signal });
     return socket.setNoDelay().on('error', () => {});

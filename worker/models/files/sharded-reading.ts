@@ -23,11 +23,7 @@ export interface Read extends ElementRange {
 }
 
 /** The reads of one of `shard.count` readers. Those of all readers cover each stored value once. */
-export function planReads(
-  sources: readonly SourceTensor[],
-  shard: Shard,
-  maxElements = chunkBytes / 4,
-): Read[] {
+export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
   const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
   const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
   const reads = groups.flatMap((group) => rangesOf(group, maxElements).map((range) => ({ ...range, sources: group })));
@@ -107,7 +103,8 @@ export async function loadReads(
         const isNarrow = isBfloat16(target) || (values instanceof Uint16Array && !source.isQuantized);
         const output = floatsIn(converted, 0, Math.max(nf4BlockSize, end - first), isNarrow);
         const pieces = await convert(source, values, first, output, run);
-        for (const piece of pieces) await distribute({ ...piece, ranks }, target, peers, values === placed ? noop : place);
+        for (const piece of pieces)
+          await distribute({ ...piece, ranks }, target, peers, values === placed ? noop : place);
       }
       done++;
       onProgress?.(done / reads.length);

@@ -32,7 +32,11 @@ export interface Repository {
    * Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe.
    * @param share this process among those that fetch the same files into one cache. Default: the only one
    */
-  fetch: (names: readonly string[], onProgress?: (progress: DownloadProgress) => void, share?: Shard) => Promise<string[]>;
+  fetch: (
+    names: readonly string[],
+    onProgress?: (progress: DownloadProgress) => void,
+    share?: Shard,
+  ) => Promise<string[]>;
   /** Opens a file that `fetch` would have to download, for reading ranges of it. Undefined for any other file. */
   openRemote?: (name: string) => ReadableFile | undefined;
 }

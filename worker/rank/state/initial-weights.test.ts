@@ -26,7 +26,12 @@ describe('the files of a model on the Hub', () => {
   let jobState = '';
   /** Ranks other than 0 get the answer that rank 0 gave last. */
   async function prefetch(rank: number, checkpoint = {}, { isReferenced = false, sharding = 'Auto' } = {}) {
-    const job = { rank, processesPerWorker: 1, job: { uid: 'u', namespace: 'default', name: 'job' }, memory: { sharding } };
+    const job = {
+      rank,
+      processesPerWorker: 1,
+      job: { uid: 'u', namespace: 'default', name: 'job' },
+      memory: { sharding },
+    };
     const config = { ...job, checkpoint: { directory: folder, ...checkpoint }, training: { steps: 1 } };
     const context = { config, environment: {}, stopping: new AbortController().signal } as Context;
     const downloads = new Downloads(context, () => {});

@@ -5,7 +5,13 @@ import { roundToHalves } from '../../../engine/host-kernels.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 
 /** Writes a Llama whose matrices are all `width` × `width`, except for the embedding. */
-export function writeLlama(folder: string, width: number, layers: number, storedType: 'F32' | 'BF16' = 'F32', vocabSize = 32): void {
+export function writeLlama(
+  folder: string,
+  width: number,
+  layers: number,
+  storedType: 'F32' | 'BF16' = 'F32',
+  vocabSize = 32,
+): void {
   const matrices = ['q', 'k', 'v', 'o'].map((name) => `self_attn.${name}`).concat('mlp.gate', 'mlp.up', 'mlp.down');
   const ofLayer = (layer: number) => [
     ...matrices.map((name) => ({ name: `model.layers.${layer}.${name}_proj.weight`, shape: [width, width] })),
@@ -32,4 +38,3 @@ export function writeLlama(folder: string, width: number, layers: number, stored
   writeFileSync(`${folder}/config.json`, JSON.stringify(config));
   writeFileSync(`${folder}/model.safetensors`, Buffer.concat([header, ...data]));
 }
-
