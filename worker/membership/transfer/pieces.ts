@@ -14,8 +14,8 @@ import { parseAddress } from '../hosts.ts';
  *
  * A frame is the length of a JSON header, the header, and the values. The receiver handles the frames of a connection
  * in order, and answers each with a frame without values once the piece has reached its last rank. That bounds its
- * memory. It cannot deadlock: each connection carries the pieces of one level of the tree, and a piece is forwarded only
- * to a deeper level.
+ * memory. It cannot deadlock: each connection carries the pieces of one level of the tree, and a piece is forwarded
+ * only to a deeper level.
  */
 
 const count = z.int().min(0);
