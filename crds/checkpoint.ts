@@ -37,7 +37,7 @@ const fields = z.object({
     .max(86_400)
     .optional()
     .describe(
-      `Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to ${defaultStorageTimeoutSeconds}.`,
+      `Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. If unset, a volume gets ${defaultStorageTimeoutSeconds} s, and the job waits for the end of an outage of S3.`,
     ),
   keep: z.int32().min(1).max(1000).default(2).describe('Number of checkpoints to keep; older ones are deleted.'),
   directory: z

@@ -15,6 +15,7 @@ import type { ObjectMeta } from './object-meta.ts';
 import { program } from './program.ts';
 import { recovery } from './recovery.ts';
 import { scheduling, schedulingStatus, schedulingWhileSuspended } from './scheduling.ts';
+import { waiting } from './waiting.ts';
 import type { WarningType } from './warnings.ts';
 import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
 import { worldSizeOf } from './world-size.ts';
@@ -337,6 +338,7 @@ export const trainingJobStatus = z.object({
     .describe(
       'Current attempt number, incremented each time workers are started or replaced. Messages from earlier attempts are ignored.',
     ),
+  waiting: waiting.optional(),
   recovery: recovery.optional(),
   defaults: jobDefaults.optional().describe("The administrator's defaults when the job was created."),
   restarts: z

@@ -284,6 +284,10 @@ export const workerReport = z.object({
   lostPeer: z.object({ rank: z.int32(), message: z.string() }).optional(),
   /** Set by any worker before it trains, while some of the peers that it calls do not answer. */
   reachability: reachedPeers.optional(),
+  /** Set by any worker while it retries a service that does not respond. */
+  outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
+  /** Whether S3 has answered the worker's latest probe. Only a worker that is asked repeatedly sends probes. */
+  reachesStorage: z.boolean().optional(),
   /** See `limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */

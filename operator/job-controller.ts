@@ -17,7 +17,7 @@ import {
 } from './kube/core.ts';
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
-import { type KueueCaches, kueueResources } from './kube/kueue.ts';
+import { type KueueCaches, kueueResources, type LocalQueue } from './kube/kueue.ts';
 import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
 import { OptionalApi } from './kube/optional-api.ts';
 import { Reflector, type ReflectorOptions } from './kube/reflector.ts';
@@ -185,6 +185,9 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     if (owner !== undefined) requeue(owner);
     else if (change?.kind !== 'update') for (const job of jobs.store.list()) requeue(keyOf(job));
   };
+  const wakeGrowers = () => {
+    for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
+  };
   const watch = <T extends KubeObject>(
     resource: Resource,
     scope: Partial<ReflectorOptions<T>> = {},
@@ -201,7 +204,10 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
   const owned = { namespace, labelSelector: `${managedBy.label}=${managedBy.value}` };
   const kueue: KueueCaches = {
     workloads: watch(kueueResources.workloads, owned),
-    localQueues: watch(kueueResources.localQueues, { namespace }),
+    localQueues: watch<LocalQueue>(kueueResources.localQueues, { namespace }, (change) => {
+      onChange(change);
+      wakeGrowers();
+    }),
     flavors: watch(kueueResources.flavors),
     workloadPriorityClasses: watch(kueueResources.workloadPriorityClasses),
     priorityClasses: watch(kueueResources.priorityClasses),
@@ -221,7 +227,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
       !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);
     if (isLost || isReadinessNew) onChange();
     else wakeHolders(jobs, { add: requeue });
-    for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
+    wakeGrowers();
   });
   const volumes = watch<PersistentVolume>(
     persistentVolumeResource,

@@ -15,6 +15,7 @@ import { sourceFiles } from './program/program-files.ts';
 import { AttemptRunner } from './rank/attempt-runner.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
+import { Outages } from './rank/outages.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
@@ -103,6 +104,7 @@ if (process.env[standbyVariable] !== undefined) {
     clock: () => performance.now(),
     now: () => new Date(),
     stopping: stopping.signal,
+    outages: new Outages(() => performance.now()),
     ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.ncclIp) }),
   };
   attempts = new AttemptRunner(context);

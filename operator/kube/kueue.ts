@@ -17,7 +17,7 @@ export const kueueResources = {
 
 export interface KueueCaches {
   workloads: OptionalCache<Workload>;
-  localQueues: OptionalCache;
+  localQueues: OptionalCache<LocalQueue>;
   flavors: OptionalCache<ResourceFlavor>;
   workloadPriorityClasses: OptionalCache<PriorityClass>;
   priorityClasses: OptionalCache<PriorityClass>;
@@ -25,6 +25,11 @@ export interface KueueCaches {
 
 type Strings = Record<string, string>;
 type Tolerations = NonNullable<Pod['spec']['tolerations']>;
+
+export interface LocalQueue extends KubeObject {
+  spec?: { clusterQueue: string };
+  status?: { pendingWorkloads?: number };
+}
 
 export interface ResourceFlavor extends KubeObject {
   spec?: { nodeLabels?: Strings; tolerations?: Tolerations };

@@ -45,7 +45,7 @@ export function startMessage(attempt: number, workers: number): string {
   return `attempt ${attempt} starts with ${workers === 1 ? '1 worker' : `${workers} workers`}`;
 }
 
-const maxMessageLength = 2048;
+export const maxMessageLength = 2048;
 
 /** Conditions that are informative when false, since they explain a blocked job or a risk. */
 const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([

@@ -3,7 +3,6 @@ import type { Clock } from '../kube/clock.ts';
 import { ApiError, isNotFound } from '../kube/errors.ts';
 import type { EventContent, EventRecorder } from '../kube/events.ts';
 import { mergeDiff } from '../kube/merge-diff.ts';
-import { controllerOf } from '../kube/object.ts';
 import type { Reconcile } from '../kube/runner.ts';
 import { CredentialsIssuer } from './credentials/issuer.ts';
 import type { Action, Plan, PlanSettings } from './decision.ts';
@@ -35,9 +34,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   return async (key, signal) => {
     const heard = { report: reports.latest(key), poll: reports.poll(key), success: reports.success(key) };
     const observed = observe(key, caches, heard, clock.nowMs(), delays.of(key));
-    const orphans = caches.pods
-      .indexed(key)
-      .filter((pod) => !observed || controllerOf(pod)?.uid !== observed.identity.uid);
+    const orphans = observed?.orphans ?? caches.pods.indexed(key);
     const stuck = await execute(removeFinalizers(orphans), orphans[0]?.metadata.namespace ?? '', api, signal);
     if (observed === undefined) {
       reports.forget(key);
@@ -92,7 +89,8 @@ async function issueCredentials(
     return { plan: { ...plan, status: { ...plan.status, credentials } } };
   } catch (failure) {
     if (!(failure instanceof ApiError)) throw failure;
-    return { plan: { actions: [], status: observed.status, events: [] }, failure };
+    const wait = { for: 'APIServer', message: failure.serverMessage } as const;
+    return { plan: { actions: [], status: observed.status, events: [], wait }, failure };
   }
 }
 

@@ -1,18 +1,28 @@
 import type { CredentialsReference } from '@hayate/crds/credentials.ts';
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { boundedWaits, unboundedWaits } from '@hayate/crds/waiting.ts';
 import type { NetworkPolicy, Pod, Service } from '../kube/core.ts';
 import type { EventContent } from '../kube/events.ts';
 import type { KueueCaches, Workload } from '../kube/kueue.ts';
 import type { KubeObject, Resource } from '../kube/object.ts';
 import type { Job } from './desired/labels.ts';
 import type { GangIntegration } from './gang/scheduler.ts';
-import type { DeletePod } from './removal.ts';
 
 /** A JSON merge patch of an object. */
 export interface Patch {
   metadata?: { resourceVersion?: string | undefined; [field: string]: unknown };
   [field: string]: unknown;
+}
+
+/** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
+export interface DeletePod {
+  kind: 'deletePod';
+  name: string;
+  uid: string;
+  graceSeconds?: number;
+  /** Applied first, if the API server accepts it. */
+  patch?: object;
 }
 
 /** One API call. */
@@ -49,11 +59,18 @@ export interface CredentialsRequest {
   reusable: CredentialsReference | undefined;
 }
 
+/** What a job waits for. A bounded wait must say when it ends, and the job is reconciled at that time. */
+export type Wait =
+  | { for: (typeof unboundedWaits)[number]; message: string }
+  | { for: (typeof boundedWaits)[number]; message: string; leftMs: number };
+
 /** Output of the planner. A decision is first persisted in the status, and the next reconcile acts on it. */
 export interface Plan {
   actions: Action[];
   status: TrainingJobStatus;
   events: EventContent[];
+  /** `Nothing` only if the job trains, has finished, or is being deleted. */
+  wait: Wait | 'Nothing';
   requeueAfterMs?: number;
   reportSource?: ReportSource;
   /** If set, `status` is written only after the request succeeds, with its result in `status.credentials`. */

@@ -54,7 +54,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   ]);
   const isNew = conditionOf(observed.status, 'DependenciesMet')?.message !== message;
   const eventOf = reason === 'DependencyCycle' || reason === 'DependencyNotFound' ? warning : normal;
-  return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [] };
+  return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
 /** An existing job takes precedence over a recorded one of its name, because `job:NAME` also means the latest job. */

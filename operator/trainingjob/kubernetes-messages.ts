@@ -93,9 +93,13 @@ export function isShuttingDown(message = ''): boolean {
   return message.includes('shutting down');
 }
 
-/** The kubelet had no room for the pod, or was shutting down. */
+export function isPullError(reason: string | undefined): boolean {
+  return reason === 'ErrImagePull' || reason === 'ImagePullBackOff';
+}
+
+/** The kubelet had no room for the pod, was short of disk or memory, or was shutting down. */
 export function isRejectedByNode({ status }: Pod): boolean {
-  return /^(OutOf|NodeShutdown)/.test(status?.reason ?? '');
+  return /^(OutOf|NodeShutdown)/.test(status?.reason ?? '') || /node had condition/.test(status?.message ?? '');
 }
 
 /** The kubelet's admission failed. After a restart, a kubelet admits its running pods again. */

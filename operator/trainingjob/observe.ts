@@ -22,7 +22,7 @@ import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
 import type { TimeLeft } from './delays.ts';
-import { isStandby, type Job } from './desired/labels.ts';
+import { isReservation, isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
@@ -68,7 +68,11 @@ export interface Observed {
   pods: Pod[];
   /** Its other pods. See elastic/standby.ts. */
   standby: Pod[];
-  /** Worker pods of other jobs, in all namespaces. */
+  /** See elastic/reservations.ts. */
+  reservations: Pod[];
+  /** The pods that a deleted job of the same name has left. */
+  orphans: Pod[];
+  /** Pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
   /** All jobs, including this one. */
   jobs: Cache<StoredJob>;
@@ -143,7 +147,7 @@ export function observe(
     .filter(isOwned)
     .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, testimonies))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
-  const pods = owned.filter((pod) => !isStandby(pod));
+  const pods = owned.filter((pod) => !isStandby(pod) && !isReservation(pod));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
@@ -161,6 +165,8 @@ export function observe(
     written: written.data ?? (stored.status as object),
     pods,
     standby: owned.filter(isStandby),
+    reservations: owned.filter(isReservation),
+    orphans: caches.pods.indexed(key).filter((pod) => !isOwned(pod)),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
     jobs: caches.jobs,
     waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),

@@ -333,9 +333,15 @@ describe('afterRejection', () => {
     assert.match(cluster.status.conditions!.find(({ type }) => type === 'Restarting')!.message, /policy\.example\.com/);
   });
 
-  it('leaves the plan unchanged after a transient error', () => {
+  it('reports a transient error only if it lasts', () => {
     const cluster = clusterBeforePods();
     cluster.nowMs += 86_400 * second;
-    assert.deepEqual(after(cluster, new ApiError(429, '', 'too many requests')), cluster.plan());
+    cluster.admitPod = () => new ApiError(429, '', 'too many requests');
+    cluster.reconcileOnce();
+    assert.equal(cluster.condition('Running'), 'False Starting');
+    cluster.nowMs += cluster.requested.requeueAfterMs!;
+    cluster.reconcileOnce();
+    assert.equal(cluster.condition('Running'), 'False Rejected');
+    assert.partialDeepStrictEqual(cluster.status.waiting, { for: 'APIServer', message: 'too many requests' });
   });
 });

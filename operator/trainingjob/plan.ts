@@ -1,15 +1,17 @@
+import { timestamp } from '@hayate/crds/object-meta.ts';
 import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { conditionOf, isBetweenAttempts, isFinished, isTrue, warning } from './conditions.ts';
-import type { Plan, PlanSettings } from './decision.ts';
+import { conditionOf, isBetweenAttempts, isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
+import { type Plan, type PlanSettings, waking } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
+import { deleteStaleReservations, reserveNodes } from './elastic/reservations.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
 import { keepOutcome } from './kueue/finalizer.ts';
-import { newlyAdmittedPods } from './kueue/partial-admission.ts';
+import { offerOfQueue } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
   cleanUp,
@@ -23,6 +25,7 @@ import { imageOf, planAttempt } from './phases/in-attempt.ts';
 import { joinGang } from './placement/membership.ts';
 import { yieldIfBlocking } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
+import { deleteOrphans } from './removal.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { reportLostNodes } from './status/lost-nodes.ts';
@@ -65,20 +68,21 @@ const stages: Readonly<Record<string, Stage>> = {
   },
   size: {
     amend: (plan, { observed, job, settings: { kueue } }) =>
-      resizeIfDue(observed, job, plan, kueue && newlyAdmittedPods(observed, kueue)),
+      resizeIfDue(observed, job, plan, kueue && offerOfQueue(observed, kueue)),
   },
   queue: {
     amend: (plan, { observed, job, settings: { kueue, workerImage } }) =>
       kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
   },
+  reservations: { amend: (plan, { observed }) => reserveNodes(observed, plan) },
   image: { amend: recordImage },
 };
 
 /** These run after {@link stages}, and also for a job that cannot run. */
-const cleanupStages = [keepOutcome, deleteStaleStandbyPods];
+const cleanupStages = [keepOutcome, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
 
 /** These stages follow the plan's actions, and change only the status and the events. */
-const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, countGoodput];
+const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];
 
 /**
  * Pure planner for a TrainingJob. The start of an attempt is persisted in the status before its pods are created, and
@@ -95,7 +99,7 @@ export function planJob(given: Observed, settings: PlanSettings): Plan {
 }
 
 /** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
-export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions'> {
+export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions' | 'wait'> {
   const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
   return outcomeStages.reduce((amended, stage) => stage(observed, amended), executed);
 }
@@ -107,10 +111,13 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
     settings.kueue ? obeyKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
   // The garbage collector deletes everything that the job owns.
-  if (observed.deleting) return ignoring({ actions: [], status, events: [] }, 'the job is being deleted');
+  if (observed.deleting)
+    return ignoring({ actions: [], status, events: [], wait: 'Nothing' }, 'the job is being deleted');
   const isNew = (status.observedGeneration ?? unobserved) === unobserved;
-  if (settings.jobDefaults !== undefined && status.defaults === undefined && isNew)
-    return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [] };
+  if (settings.jobDefaults !== undefined && status.defaults === undefined && isNew) {
+    const wait = { for: 'NextAttempt', message: 'the job is new', leftMs: 0 } as const;
+    return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [], wait };
+  }
   if (job === undefined) return rejecting(observed.problems);
   if (isFinished(status) || job.spec.suspend) return undefined;
   const storageProblem = settings.hasSharedVolume ? undefined : sharedStorageProblem(job);
@@ -172,6 +179,18 @@ function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {
 
 function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
   return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
+}
+
+/** `since` stays while the job waits for the same thing. */
+function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): Plan {
+  if (deleting) return plan;
+  const { wait } = plan;
+  const { waiting: _previous, ...status } = plan.status;
+  if (wait === 'Nothing' || isFinished(status)) return { ...plan, status };
+  const since = before.waiting?.for === wait.for ? before.waiting.since : timestamp(nowMs);
+  const waiting = { for: wait.for, since, message: wait.message.slice(0, maxMessageLength) };
+  const reported = { ...plan, status: { ...status, waiting } };
+  return 'leftMs' in wait && wait.leftMs > 0 ? waking(reported, wait.leftMs) : reported;
 }
 
 /** The wait for other jobs is not counted, because it says nothing about the cluster. */

@@ -45,6 +45,8 @@ export const conditionReasons = [
   'PartiallyScheduled',
   'PodsRefused',
   'Unschedulable',
+  'NodeUnfit',
+  'ImageUnavailable',
   'AvoidedNodesNeeded',
   // Worker failures
   'Configuration',

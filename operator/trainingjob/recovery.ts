@@ -5,7 +5,7 @@ import type { Pod } from '../kube/core.ts';
 import { isTrue } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, type CauseClass, indexOf, type Termination, workerState } from './restart.ts';
+import { attemptOf, type CauseClass, indexOf, isOfOutage, type Termination, workerState } from './restart.ts';
 import { hasCurrentConfig } from './spec-change.ts';
 
 /*
@@ -43,7 +43,9 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
-  const failures = isTrue(status, 'Running') ? 1 : (status.recovery?.consecutiveFailures ?? Infinity) + 1;
+  const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
+  // No survivor causes an outage or an unfit node, and the survivors have the snapshot.
+  const failures = earlierFailures + (isOfOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
   // Survivors name only one rank of a node that is lost or cut off, long before Kubernetes notices it.

@@ -3,6 +3,8 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
 import { type Plan, waking } from './decision.ts';
+import { isReservation } from './desired/labels.ts';
+import { cancelGrowth } from './elastic/resize.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import { firstRankOf } from './restart.ts';
@@ -16,28 +18,32 @@ const quotaRetryMs = 30_000;
 
 /** The work queue's backoff grows to five minutes, which would outlast most outages of a webhook. */
 const outageRetryMs = 10_000;
+/** A conflict or a timeout is reported once the retries have failed for this long. */
+const transientMs = 5000;
 
 /**
  * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota, or
- * meets a server error such as an unreachable admission webhook, keeps trying, but gives back its pods and its
+ * meets a transient error such as an unreachable admission webhook, keeps trying, but gives back its pods and its
  * admission `limits.startupSeconds` after the attempt started. If its pods are rejected for another reason, it fails at
  * that time. A rejected deletion never fails a job.
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
-  const isOutage = rejection.code >= 500;
+  const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)].join('; ');
+  const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
+  if (job !== undefined && pods.some(isReservation)) return cancelGrowth(observed, job, planned, message);
+  const isOutage = rejection.retryable || rejection.code >= 500;
   const plan = isOutage ? waking(planned, outageRetryMs) : planned;
-  if (rejection.retryable && !isOutage) return plan;
+  if (isOutage && rejection.code < 500 && observed.timeLeft('rejection', transientMs) > 0) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
-  const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job.spec.workers)].join('; ');
   const isQuota = rejection.code === 403 && isQuotaExceeded(rejection.message);
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';
   const waits: Plan = {
     ...plan,
     status: completeStatus(observed, plan.status, [accepted, { type: 'Running', status: false, reason, message }]),
     events: [...plan.events, warning(reason, message)],
+    wait: { for: isQuota ? 'Quota' : 'APIServer', message },
   };
-  const pods = plan.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
   const retrying = isQuota ? waking(waits, quotaRetryMs) : waits;
   const isTemporary = isQuota || isOutage;
   const holdsResources = observed.pods.length > 0 || isTrue(status, 'Admitted');
@@ -64,8 +70,9 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
  * Lists all known template problems if the API server could not decode a pod (400). The server reports only the first
  * problem, often without its field.
  */
-function decodeProblems({ code }: ApiError, { template, resourceName }: TrainingJobSpec['workers']): string[] {
-  if (code !== 400) return [];
+function decodeProblems({ code }: ApiError, workers: TrainingJobSpec['workers'] | undefined): string[] {
+  if (code !== 400 || workers === undefined) return [];
+  const { template, resourceName } = workers;
   const problems = [...unknownFields(template), ...podSpecProblems(template.spec, resourceName)];
   return problems.map(({ field, message }) => `workers.template.${field}: ${message}`);
 }

@@ -3,7 +3,7 @@ import { Store } from '../kube/store.ts';
 import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 describe('the removal of the pods of an elastic job', () => {
-  it('gives the long grace period only to a worker that has started, since another may lose its SIGTERM', () => {
+  it('gives the long grace period only to a worker that has started, and none to one that has never run', () => {
     const workers = { replicas: 2, minReplicas: 1 };
     const cluster = new SimulatedCluster(specOf({ workers, checkpoint: { volumeClaimName: 'saved' } }));
     cluster.nodes = { availability: 'served', store: new Store() };
@@ -15,6 +15,6 @@ describe('the removal of the pods of an elastic job', () => {
     const deletions = () => cluster.plan()!.actions.filter((action) => action.kind === 'deletePod');
     if (deletions().length === 0) cluster.reconcileOnce();
     const graceSeconds = Object.fromEntries(deletions().map((action) => [action.name, action.graceSeconds]));
-    assert.deepEqual(graceSeconds, { 'vgg-w0-a1': undefined, 'vgg-w1-a1': 30 });
+    assert.deepEqual(graceSeconds, { 'vgg-w0-a1': undefined, 'vgg-w1-a1': 1 });
   });
 });

@@ -1,23 +1,14 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
+import { type DeletePod, type Plan, type Wait, waking } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
-import { indexOf, isStop } from './restart.ts';
+import { attemptOf, hasRun, indexOf, isStop } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
 export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
-
-/** `graceSeconds` defaults to the pod's terminationGracePeriodSeconds. */
-export interface DeletePod {
-  kind: 'deletePod';
-  name: string;
-  uid: string;
-  graceSeconds?: number;
-  /** Applied first, if the API server accepts it. */
-  patch?: object;
-}
 
 /** Plan for deleting a set of pods. */
 export interface Removal {
@@ -39,9 +30,9 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
     // A second deletion shortens the grace period, until whose end the pod holds its quota and its volumes.
-    const isGraceUseless = deletionGracePeriodSeconds > shortGraceSeconds && hasSilentKubelet(pod, observed.nodes);
-    if (deletionTimestamp === undefined || isGraceUseless) {
-      const grace = graceSeconds(observed, pod);
+    const grace = graceSeconds(observed, pod);
+    const isGraceUseless = hasSilentKubelet(pod, observed.nodes) || !hasRun(pod);
+    if (deletionTimestamp === undefined || (isGraceUseless && (grace ?? Infinity) < deletionGracePeriodSeconds)) {
       removal.actions.push({ kind: 'deletePod', name, uid, ...(grace === undefined ? {} : { graceSeconds: grace }) });
       continue;
     }
@@ -59,6 +50,28 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
   return removal;
 }
 
+export const isTerminating = ({ metadata }: Pod) => metadata.deletionTimestamp !== undefined;
+
+/** The garbage collector deletes the pods of a deleted job, but leaves those on a lost node with their volumes. */
+export function deleteOrphans(observed: Observed, plan: Plan): Plan {
+  const terminating = observed.orphans.filter(isTerminating);
+  if (observed.job === undefined || terminating.length === 0) return plan;
+  const { actions, requeueAfterMs } = removePods(observed, observed.job, terminating);
+  const amended = { ...plan, actions: [...plan.actions, ...actions] };
+  return requeueAfterMs === undefined ? amended : waking(amended, requeueAfterMs);
+}
+
+/** The wait for a pod for which {@link isAwaited} holds. */
+export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: Pod): Wait {
+  const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
+  const leftMs = isTerminating(pod) ? untilForceDeletionMs(pod, forceAfterMs, timeLeft) - forceAfterMs + 1 : 0;
+  return {
+    for: 'Pod',
+    message: `the pods of attempt ${attemptOf(pod)} may use their grace period to terminate`,
+    leftMs,
+  };
+}
+
 /** A kubelet kills a worker at the end of its grace period, and takes some seconds to confirm that. */
 const confirmationMs = 10_000;
 
@@ -70,6 +83,8 @@ function mayBlock({ nodes }: Observed, pod: Pod): boolean {
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
 const shortGraceSeconds = 5;
+/** Zero would remove a pod before its kubelet has freed its devices, and the kubelet would reject the next one. */
+const minGraceSeconds = 1;
 /** The default of Kubernetes. */
 const usualGraceSeconds = 30;
 
@@ -77,10 +92,11 @@ const usualGraceSeconds = 30;
 function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
   const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
+  if (!hasRun(pod)) return Math.min(minGraceSeconds, own);
   // Neither a crash nor a lost node leaves a checkpoint to save.
   const hasCrashed = failure !== undefined && !isStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
-  // A worker that has not started has nothing to save either, and a container that is just starting loses its SIGTERM.
+  // A container that is just starting has nothing to save either, and loses its SIGTERM.
   // Without access to Nodes, any worker that does not train may be on a lost one.
   const containers = pod.status?.containerStatuses ?? [];
   const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));

@@ -1,6 +1,7 @@
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
+import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import {
   configVariable,
   labels,
@@ -10,7 +11,13 @@ import {
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
 import { type Container, type ContainerStatus, hostnameLabel, type Pod, type Terminated } from '../kube/core.ts';
-import { exceedsArgumentLimit, isRejectedByNode, parseSchedulingFailure, withAdvice } from './kubernetes-messages.ts';
+import {
+  exceedsArgumentLimit,
+  isPullError,
+  isRejectedByNode,
+  parseSchedulingFailure,
+  withAdvice,
+} from './kubernetes-messages.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
 export type CauseClass =
@@ -23,6 +30,8 @@ export type CauseClass =
   | 'exitCodeUnknown'
   | 'unresponsive'
   | 'unschedulable'
+  | 'nodeUnfit'
+  | 'imageUnavailable'
   | 'startupTimeout';
 
 /** An unsuccessful worker termination. */
@@ -80,7 +89,7 @@ function labelNumber(pod: Pod, label: string): number {
  * Finds the worker container by its config variable. It is not always first: a service mesh may inject a proxy before
  * it, and container statuses are unordered.
  */
-function workerContainer({ spec }: Pod): Container | undefined {
+export function workerContainer({ spec }: Pod): Container | undefined {
   return (
     spec.containers.find(({ env }) => env?.some((variable) => variable.name === configVariable)) ??
     spec.containers.find(({ name }) => name === defaultWorkerName) ??
@@ -96,6 +105,12 @@ function workerStatus(pod: Pod): ContainerStatus | undefined {
 /** Whether the worker has passed its startup probe, and so listens on its ports. */
 export function hasStarted(pod: Pod): boolean {
   return workerStatus(pod)?.started === true;
+}
+
+/** Whether the kubelet has reported that it has started the worker's container. */
+export function hasRun(pod: Pod): boolean {
+  const { state, lastState } = workerStatus(pod) ?? {};
+  return (state?.running ?? state?.terminated ?? lastState?.terminated) !== undefined;
 }
 
 /** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
@@ -303,11 +318,10 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   }
   if (unscheduled?.reason !== undefined) return explained(unscheduled);
   if (stuck === undefined) return otherWaitingProblem(pod);
-  const { image, reason } = stuck;
-  if (reason !== 'ErrImagePull' && reason !== 'ImagePullBackOff') return explained(stuck);
+  if (!isPullError(stuck.reason)) return explained(stuck);
   // A kubelet alternates between these two reasons while it retries. One message for both keeps the status from
   // changing each time.
-  return `ImagePullBackOff: check that the image ${image} exists and that the nodes may pull it (imagePullSecrets)`;
+  return `ImagePullBackOff: check that the image ${stuck.image} exists and that the nodes may pull it (imagePullSecrets)`;
 }
 
 /** Any waiting reason but those of a normal start. */
@@ -331,6 +345,8 @@ const distances: Readonly<Record<CauseClass, number>> = {
   startupTimeout: 1,
   unresponsive: 1,
   unschedulable: 1,
+  nodeUnfit: 1,
+  imageUnavailable: 1,
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
@@ -340,6 +356,11 @@ const distances: Readonly<Record<CauseClass, number>> = {
 /** Whether a worker has exited for a cause of its own, and was neither stopped nor left by a peer. */
 export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
   return exitCode !== undefined && distances[kind] === 0 && kind !== 'evicted';
+}
+
+/** Whether a worker has failed only because a shared service was down. */
+export function isOfOutage({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
+  return reason === serviceUnavailable || kind === 'imageUnavailable';
 }
 
 /** Time to wait for the root cause if workers have reported only lost peers. */

@@ -37,14 +37,22 @@ describe('a worker that is stuck at startup', () => {
     }
   });
 
-  it('is retried if the job has trained before', () => {
+  it('waits for the registry if the job has trained before, and then gets the full time to start', () => {
     const cluster = stuckCluster('ImagePullBackOff');
     const progress = { step: 1, totalSteps: 3, time: new Date(cluster.nowMs).toISOString() };
     const metadata = { ...cluster.job!.metadata, resourceVersion: '99999' };
     cluster.jobs.put({ ...cluster.job!, metadata, status: { ...cluster.status, progress } });
     cluster.nowMs += 900 * second;
     cluster.reconcile();
-    assert.equal(cluster.condition('Restarting'), 'True StartupTimeout');
+    assert.partialDeepStrictEqual(cluster.status, { attempt: 1, waiting: { for: 'Registry' } });
+    for (const name of cluster.podNames) cluster.run(name, false);
+    cluster.reconcile();
+    cluster.nowMs += 899 * second;
+    cluster.reconcile();
+    assert.equal(cluster.status.waiting?.for, 'Workers');
+    cluster.nowMs += second;
+    cluster.reconcile();
+    assert.equal(cluster.status.failures?.[0]?.reason, 'StartupTimeout');
   });
 
   it('gets a NetworkPolicy hint if its container is running', () => {

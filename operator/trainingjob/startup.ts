@@ -1,12 +1,15 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { describeSlowest } from '@hayate/crds/worker-config.ts';
+import { isSharedService } from '@hayate/crds/waiting.ts';
 import type { Pod, Volume } from '../kube/core.ts';
-import { conditionOf, type DesiredCondition, startMessage } from './conditions.ts';
+import { type DesiredCondition, startMessage } from './conditions.ts';
+import type { Wait } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
+import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
-import { isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
+import { hasRun, isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
 
 /** A worker's pod and its state. */
 export interface Member {
@@ -16,10 +19,8 @@ export interface Member {
 
 /** State of an attempt that is not training yet. */
 export type Startup =
-  /** No pod is scheduled yet, so no timeout applies. */
-  | { kind: 'queued'; condition: DesiredCondition; leftMs?: number | undefined }
-  /** At least one pod is scheduled. Check again after `leftMs`. */
-  | { kind: 'starting'; condition: DesiredCondition; leftMs: number }
+  /** Check again after `leftMs`. */
+  | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number | undefined }
   /** Only some workers were scheduled within the timeout. */
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
@@ -30,45 +31,88 @@ export type Startup =
  */
 const minImagePullSeconds = 300;
 
-/** Volumes usually mount within this time. After it, the job's condition reports the pending volumes. */
-const mountingMs = 10_000;
-/** Kueue gates every new pod for a moment. After this time, the job's condition reports the gates. */
-const gatedMs = 10_000;
+/** Kueue gates every new pod for a moment, and a kubelet needs one for its sandbox. Only longer waits are reported. */
+const usualDelayMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled, and again whenever rank 0 reports progress. A partially scheduled job releases its nodes `startupSeconds`
- * after its first worker was scheduled. This also breaks deadlocks with workloads that the operator cannot see.
+ * scheduled, and again whenever rank 0 reports progress or an outage ends. A partially scheduled job releases its nodes
+ * `startupSeconds` after its first worker was scheduled. This also breaks deadlocks with workloads that the operator
+ * cannot see.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
-  const attempt = observed.status.attempt ?? 0;
+  const { attempt = 0, recovery, attemptStartTime } = observed.status;
   const size = job.spec.workers.replicas;
-  const limitMs = job.spec.limits.startupSeconds * 1000;
-  const { recovery, attemptStartTime } = observed.status;
+  const seconds = job.spec.limits.startupSeconds;
   // Survivors were scheduled in an earlier attempt.
   const earliestMs = recovery && attemptStartTime ? Date.parse(attemptStartTime) : 0;
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
-  const mounting = checkVolumes(observed, members);
   const compilation = compilationOf(observed);
-  const gating = checkGates(observed, members);
-  const condition = mounting?.condition ?? startingCondition(observed.status, size, gating.reportable, compilation);
-  if (times.length === 0) return { kind: 'queued', condition, leftMs: gating.leftMs };
-  const allScheduled = times.length === size;
-  const progressMs = Math.max(
-    ...[compilation, preparationOf(observed)].map((each) => (each ? Date.parse(each.time) : 0)),
-  );
-  const sinceMs = allScheduled ? Math.max(...times, progressMs) : Math.min(...times);
-  const leftMs = observed.timeLeft(allScheduled ? 'startup' : 'scheduling', limitMs, sinceMs);
-  const recheckMs = Math.min(leftMs, mounting?.leftMs ?? Infinity, gating.leftMs ?? Infinity);
-  if (leftMs > 0) return { kind: 'starting', condition, leftMs: recheckMs };
-  if (allScheduled) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
-  const seconds = job.spec.limits.startupSeconds;
-  const blocked = conditionOf(observed.status, 'Running');
-  const cause = /^(Rejected|QuotaExceeded|Waiting|GangSchedulerUnavailable)$/.test(blocked?.reason ?? '')
-    ? ` (${blocked?.message})`
-    : '';
-  const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled${cause}`;
-  return { kind: 'partiallyScheduled', message };
+  const { obstacle, recheckMs } = findObstacle(observed, members);
+  const condition = startingCondition(attempt, size, obstacle?.message, compilation);
+  const waiting = (wait: Wait, leftMs = Infinity): Startup => {
+    const soonestMs = Math.min(leftMs, recheckMs);
+    return { kind: 'waiting', wait, condition, leftMs: soonestMs === Infinity ? undefined : soonestMs };
+  };
+
+  if (times.length < size) {
+    const leftMs = times.length === 0 ? Infinity : observed.timeLeft('scheduling', seconds * 1000, Math.min(...times));
+    const unplaced = obstacle?.for === 'Pod' ? undefined : obstacle;
+    if (leftMs > 0) return waiting(unplaced ?? waitForScheduler(attempt), leftMs);
+    const cause = observed.status.waiting?.message;
+    const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled (${cause})`;
+    return { kind: 'partiallyScheduled', message };
+  }
+  if (obstacle !== undefined && obstacle.for !== 'Pod' && isSharedService(obstacle.for)) return waiting(obstacle);
+  const progressMs = [compilation, preparationOf(observed, true)].map((each) => (each ? Date.parse(each.time) : 0));
+  const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, ...progressMs));
+  if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
+  const hasRunAll = members.every(({ pod }) => hasRun(pod));
+  const usual = hasRunAll ? 'the workers run, and have not begun to train' : 'the kubelets are starting the workers';
+  const message = obstacle?.message ?? `attempt ${attempt}: ${usual}`;
+  return waiting({ for: hasRunAll ? 'Workers' : 'Pod', message, leftMs }, leftMs);
+}
+
+export function waitForScheduler(attempt: number): Wait {
+  return { for: 'Node', message: `attempt ${attempt}: not all pods are scheduled yet` };
+}
+
+/** What Kubernetes or a worker has reported about a start that does not proceed. */
+type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: string };
+
+/** Returns the first obstacle, and the time after which a usual delay would become one. */
+function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
+  const { status, testimonies } = observed;
+  const { attempt = 0, avoidedNodes } = status;
+  const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
+  const describe = (pod: string, problem: string) => `attempt ${attempt}: ${pod} is waiting: ${problem}`;
+  const hasAnyRun = members.some(({ pod }) => hasRun(pod));
+  let recheckMs = Infinity;
+  // A pod without a node comes first, since the job cannot start without it.
+  const ordered = members.toSorted((a, b) => Number(isScheduled(a.pod)) - Number(isScheduled(b.pod)));
+  for (const { pod, state } of ordered) {
+    if (state.kind !== 'waiting') continue;
+    const problem = state.problem ?? sandboxProblem(pod, hasAnyRun);
+    if (problem === undefined) continue;
+    const subject = subjectOf(pod, status);
+    const isUsual = subject === 'Queue' || state.problem === undefined;
+    const sinceMs = scheduledMs(pod) ?? Date.parse(pod.metadata.creationTimestamp ?? '');
+    const leftMs = isUsual ? observed.timeLeft('usual delay', usualDelayMs, sinceMs) : 0;
+    if (leftMs <= 0)
+      return { obstacle: { for: subject, message: describe(pod.metadata.name, problem + avoiding) }, recheckMs };
+    recheckMs = Math.min(recheckMs, leftMs);
+  }
+  const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
+  return { ...(outage && { obstacle: { for: outage.service, message: describe(pod, outage.message) } }), recheckMs };
+}
+
+const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
+
+/** An image with which the job has never trained is more likely misspelled than its registry down. */
+function subjectOf(pod: Pod, { progress }: TrainingJobStatus): Obstacle['for'] {
+  if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && progress !== undefined ? 'Registry' : 'Pod';
+  if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
+  return schedulingFailureOf(pod)?.blamesVolume ? 'Volume' : 'Node';
 }
 
 type Compilation = TrainingJobStatus['compilation'];
@@ -83,9 +127,15 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
     : { attempt, done, cached, total, time: timestamp(nowMs) };
 }
 
-/** Like {@link compilationOf}, for tokenizing, planning, downloading and loading. */
-export function preparationOf({ status, preparation: reported, nowMs }: Observed): TrainingJobStatus['preparation'] {
+/**
+ * Like {@link compilationOf}, for tokenizing, planning, downloading and loading.
+ * @param isUnhindered no shared service is down. The end of an outage counts as progress.
+ */
+export function preparationOf(observed: Observed, isUnhindered: boolean): TrainingJobStatus['preparation'] {
+  const { status, preparation: reported, nowMs } = observed;
   const known = status.preparation?.attempt === status.attempt ? status.preparation : undefined;
+  if (isUnhindered && isSharedService(status.waiting?.for))
+    return { ...known, attempt: status.attempt ?? 0, time: timestamp(nowMs) };
   if (reported === undefined || reported.attempt !== status.attempt) return known;
   const counts = ['advances', 'tokenizedRows', 'estimatedPlans', 'downloadedBytes', 'loadedTensors'] as const;
   const isSame = known !== undefined && counts.every((count) => known[count] === reported[count]);
@@ -102,52 +152,17 @@ export function scheduledMs({ metadata, spec, status }: Pod): number | undefined
   return known.map((time) => Date.parse(time ?? '')).find((ms) => !Number.isNaN(ms));
 }
 
-/** Leaves out the workers with scheduling gates until the first of them has had these for {@link gatedMs}. */
-function checkGates(
-  observed: Observed,
-  members: readonly Member[],
-): { reportable: readonly Member[]; leftMs?: number } {
-  const isGated = ({ pod }: Member) => pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated');
-  const first = members.find(isGated);
-  if (first === undefined) return { reportable: members };
-  const leftMs = observed.timeLeft('gates', gatedMs, Date.parse(first.pod.metadata.creationTimestamp ?? ''));
-  return leftMs > 0 ? { reportable: members.filter((member) => !isGated(member)), leftMs } : { reportable: members };
-}
-
-/** For a worker with pending volumes, returns the condition to report, or the time until it should be reported. */
-function checkVolumes(
-  observed: Observed,
-  members: readonly Member[],
-): { condition?: DesiredCondition; leftMs?: number } | undefined {
-  const waiting = members.filter(({ state }) => state.kind === 'waiting' && state.problem === undefined);
-  const found = waiting.map(({ pod }) => ({ pod, unmounted: unmountedOf(pod) }));
-  const first = found.find(({ unmounted }) => unmounted !== undefined);
-  if (first?.unmounted === undefined) return undefined;
-  const { sinceMs, message } = first.unmounted;
-  const leftMs = observed.timeLeft('volumes', mountingMs, sinceMs);
-  if (leftMs > 0) return { leftMs };
-  const attempt = `attempt ${observed.status.attempt ?? 0}`;
-  const fullMessage = `${attempt}: ${first.pod.metadata.name} is waiting: ${message}`;
-  return { condition: { type: 'Running', status: false, reason: 'Waiting', message: fullMessage } };
-}
-
 function startingCondition(
-  { attempt = 0, avoidedNodes }: TrainingJobStatus,
+  attempt: number,
   size: number,
-  members: readonly Member[],
+  obstacle: string | undefined,
   compilation: Compilation,
 ): DesiredCondition {
-  const stuck = members.find(({ state }) => state.kind === 'waiting' && state.problem !== undefined);
-  if (stuck === undefined && compilation !== undefined && compilation.done < compilation.total) {
-    const message = `attempt ${attempt}: compiling, ${compilation.done}/${compilation.total} executables`;
-    return { type: 'Running', status: false, reason: 'Compiling', message };
-  }
-  const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
-  const message =
-    stuck?.state.kind === 'waiting'
-      ? `attempt ${attempt}: ${stuck.pod.metadata.name} is waiting: ${stuck.state.problem}${avoiding}`
-      : startMessage(attempt, size);
-  return { type: 'Running', status: false, reason: stuck === undefined ? 'Starting' : 'Waiting', message };
+  const notRunning = { type: 'Running', status: false } as const;
+  if (obstacle !== undefined) return { ...notRunning, reason: 'Waiting', message: obstacle };
+  const { done = 0, total = 0 } = compilation ?? {};
+  if (done === total) return { ...notRunning, reason: 'Starting', message: startMessage(attempt, size) };
+  return { ...notRunning, reason: 'Compiling', message: `attempt ${attempt}: compiling, ${done}/${total} executables` };
 }
 
 const unreadyAdvice =
@@ -155,8 +170,7 @@ const unreadyAdvice =
 
 /**
  * Attributes a startup timeout to the blocking worker. If its container cannot start and the job has never trained, the
- * manifest is probably wrong, so the job fails instead of occupying nodes in further attempts. For a job that has
- * trained, the cause may be a temporary registry outage.
+ * manifest is probably wrong, so the job fails instead of occupying nodes in further attempts.
  */
 function startupTimeout(observed: Observed, job: Job, members: readonly Member[]): Termination {
   const { status, nowMs } = observed;
@@ -174,9 +188,10 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   if (stuck !== undefined && status.progress === undefined && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
-  // Running workers wait for each other, so an unready one says nothing about its node unless it is the only one.
-  const isOneOfSeveral = state.kind !== 'waiting' && members.filter((member) => !isUp(member.state)).length > 1;
-  return isOneOfSeveral ? { ...termination, node: undefined } : termination;
+  // The node is at fault only if a worker on another node has got further.
+  const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
+  const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
+  return isCompared ? termination : { ...termination, node: undefined };
 }
 
 /**
@@ -188,24 +203,17 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
   return Math.round(maxDurationMs * hashToUnit(`${uid}/${attempt}`));
 }
 
-/** A scheduled pod that is waiting for its volumes. */
-interface Unmounted {
-  sinceMs: number;
-  message: string;
-}
-
 /**
- * Detects a pod that is waiting for its volumes, which every pod does briefly. The kubelet reports the cause only in an
- * event, which the operator has no permission to read, so the message lists all volume sources.
+ * Describes a pod that has no sandbox yet. The kubelet reports the cause only in an event, which the operator has no
+ * permission to read.
+ * @param hasAnyRun another worker has mounted the job's ConfigMaps and Secrets
  */
-function unmountedOf({ metadata, spec, status }: Pod): Unmounted | undefined {
-  const waits = status?.conditions?.find(
-    ({ type, status: holds }) => type === 'PodReadyToStartContainers' && holds === 'False',
-  );
-  const volumes = (spec.volumes ?? []).flatMap(sourceOf);
-  if (waits === undefined || volumes.length === 0) return undefined;
-  const message = `its volumes are not mounted yet; check that these exist in its namespace: ${volumes.join(', ')} (see kubectl describe pod ${metadata.name})`;
-  return { sinceMs: Date.parse(waits.lastTransitionTime ?? ''), message };
+function sandboxProblem({ metadata, spec, status }: Pod, hasAnyRun: boolean): string | undefined {
+  const type = 'PodReadyToStartContainers';
+  if (!status?.conditions?.some((each) => each.type === type && each.status === 'False')) return undefined;
+  const volumes = (spec.volumes ?? []).filter((volume) => !hasAnyRun || volume.persistentVolumeClaim).flatMap(sourceOf);
+  const mounts = volumes.length === 0 ? '' : `; the pod mounts ${volumes.join(', ')}`;
+  return `the kubelet has not started it (${type} is False); kubectl describe pod ${metadata.name} shows why${mounts}`;
 }
 
 function sourceOf({ configMap, secret, persistentVolumeClaim: claim }: Volume): string[] {

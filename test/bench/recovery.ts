@@ -56,7 +56,9 @@ function runInNewCluster(args: string[]): void {
 
 async function measureFaults(site: Site, only: string[] | undefined, concurrency: number, report: Report) {
   const { runScenarios } = await import('../cluster/nodes/trial.ts');
-  const all: Record<string, Scenario> = (await import('../cluster/nodes/scenarios.ts')).scenarios;
+  const { scenarios } = await import('../cluster/nodes/scenarios.ts');
+  const { stalls } = await import('../cluster/nodes/stalls.ts');
+  const all: Record<string, Scenario> = { ...stalls, ...scenarios };
   const unknown = only?.find((name) => !(name in all));
   if (unknown !== undefined) throw new RangeError(`unknown scenario ${unknown}: ${Object.keys(all).join(', ')}`);
   const chosen = Object.entries(all).filter(([name]) => only?.includes(name) ?? true);

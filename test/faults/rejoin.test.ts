@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { createJob, freshCluster, jobOf, rankOf, waitForJob, workerPids } from '../e2e/local-cluster.ts';
 import { complete, outputs } from '../e2e/outcomes.ts';
 import { controlAddress, nextHostPorts, type WorkerProcess, WorkerRig } from '../e2e/worker-group.ts';
@@ -41,6 +42,24 @@ describe('a group whose failed workers are replaced @e2e', function () {
     assert.doesNotMatch(silent.output, /rejoining|finished/);
     assert.doesNotMatch(workers[0]!.output, /training data has changed/);
     assert.equal(rig.reports(3)[0]?.weightsDigest, (await complete(rig, { ...job, jobUid: 'undisturbed' })).digest);
+  });
+
+  it('keeps the snapshot of a survivor that is stopped, as a checkpoint @slow', async () => {
+    const job = { program, worldSize: 2, steps: 60, everySteps: 1000 };
+    const workers = rig.start({ ...job, parameters: { batchMs: 100 }, rejoin: true });
+    const survivor = workers[1]!;
+    await survivor.waitForSnapshot();
+    workers[0]!.signal('SIGKILL');
+    await survivor.waitForOutput(/waiting for its replacement/);
+    await sleep(3000);
+    survivor.signal('SIGTERM');
+    assert.equal((await survivor.ended).code, 143, survivor.output);
+    const [, step] =
+      /wrote the in-memory snapshot to \S*step-(\d+)/.exec(survivor.output) ?? assert.fail(survivor.output);
+    const resumed = rig.start({ ...job, attempt: 2 });
+    await succeed(resumed);
+    assert.match(resumed[0]!.output, new RegExp(`resuming from the checkpoint of step ${step}\\b`));
+    assert.equal(rig.reports(2)[0]?.weightsDigest, (await complete(rig, { ...job, jobUid: 'undisturbed' })).digest);
   });
 
   it('forms although DNS does not resolve rank 0', async () => {

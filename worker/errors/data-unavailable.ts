@@ -3,9 +3,15 @@ import { ProgramError } from './program-error.ts';
 /** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job even if it recurs. */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
-  constructor(message: string, { cause, blamedRank }: { cause?: unknown; blamedRank?: number }) {
+  /** A remote service has not answered. The job then retries for as long as that lasts. */
+  readonly isOutage: boolean;
+  constructor(
+    message: string,
+    { cause, blamedRank, isOutage = false }: { cause?: unknown; blamedRank?: number; isOutage?: boolean },
+  ) {
     super('dataThrew', message, { cause });
     this.blamedRank = blamedRank;
+    this.isOutage = isOutage;
   }
 }
 

@@ -18,13 +18,20 @@ export function parseAddress(text: string): Address {
 /**
  * Resolves pod names through the JSON `hostsFile` (`name:port` → `ip:port`) if given, or else DNS. New pods appear in
  * both with a delay, and resolve to undefined until then.
+ * @param onOutcome called after each DNS query: with a message if no server has answered, and otherwise with undefined
  */
-export function resolver(hostsFile: string | undefined): (peer: Address) => Promise<Address | undefined> {
+export function resolver(
+  hostsFile: string | undefined,
+  onOutcome: (problem: string | undefined) => void = () => {},
+): (peer: Address) => Promise<Address | undefined> {
   const lookups = new Map<string, number>();
   return async (peer) => {
     if (hostsFile !== undefined) return await fromFile(hostsFile, peer);
+    const answer = await lookup(peer.host, { all: true }).catch((error: NodeJS.ErrnoException) => error);
+    const isDown = !Array.isArray(answer) && answer.code === 'EAI_AGAIN';
+    onOutcome(isDown ? `DNS does not answer (${answer.message})` : undefined);
     // A pod on a lost node shares its name with its successor, so the addresses are tried in turn.
-    const hosts = (await lookup(peer.host, { all: true }).catch(() => [])).map(({ address }) => address).sort();
+    const hosts = Array.isArray(answer) ? answer.map(({ address }) => address).sort() : [];
     const turn = lookups.get(peer.host) ?? 0;
     lookups.set(peer.host, turn + 1);
     const host = hosts[turn % hosts.length];

@@ -1,3 +1,4 @@
+import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type EngineSettings } from '../engine/engine.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { DataError } from '../errors/data-error.ts';
@@ -34,7 +35,12 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   });
   if (error instanceof DataError) return { ...error.failure, step };
   if (error instanceof DataUnavailableError)
-    return failure('dataUnavailable', 'dataUnavailable', error.message, error.blamedRank);
+    return failure(
+      'dataUnavailable',
+      error.isOutage ? serviceUnavailable : 'dataUnavailable',
+      error.message,
+      error.blamedRank,
+    );
   // fromPretrained contacts the Hub while the program is loaded or its model is built.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
     return failureOf(error.cause, step);

@@ -45,6 +45,15 @@ export class AttemptRunner {
     open.defer(() => retained.control?.close(times.flushMs));
     open.defer(() => resources.disposeAsync());
 
+    /** Set once this rank has survived an attempt. It differs from that of `retained` if the rank has trained since. */
+    let saveSnapshot: Retained['saveSnapshot'];
+    const leave = async (termination: Termination | undefined) => {
+      const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';
+      if (isLeftWaiting && saveSnapshot === retained.saveSnapshot)
+        await saveSnapshot?.(this.#context).catch(({ message }: Error) => this.#context.log.warn(message));
+      return termination;
+    };
+
     for (;;) {
       const { config, stopping, engine } = this.#context;
       const unwind = new AsyncDisposableStack();
@@ -53,7 +62,7 @@ export class AttemptRunner {
       const isInvited = retained.announcements.latest.attempt > this.current;
       // tfjs-node's addon is bound to the first thread that loads it.
       if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))
-        return termination;
+        return await leave(termination);
 
       this.#context.log.warn(
         `${termination.message}; waiting for its replacement after step ${this.#telemetry.stepsDone}`,
@@ -63,15 +72,13 @@ export class AttemptRunner {
       const signal = AbortSignal.any([stopping, timeout]);
       try {
         await this.#tearDown(build, unwind, resources, signal);
+        saveSnapshot = retained.saveSnapshot;
         [build, resources] = [new EarlyBuild(this.#context, this.#executables), new AsyncDisposableStack()];
         await this.#awaitNext(retained, signal);
       } catch (error) {
         const why = timeout.aborted || stopping.aborted ? 'no replacement arrived' : (error as Error).message;
-        return afterGroupFailure(
-          { ...termination, message: `${termination.message}; ${why}` },
-          config.rank,
-          stopping.aborted,
-        );
+        const explained = { ...termination, message: `${termination.message}; ${why}` };
+        return await leave(afterGroupFailure(explained, config.rank, stopping.aborted));
       }
     }
   }

@@ -4,6 +4,7 @@ import type { EngineName, EngineSettings } from '../engine/engine.ts';
 import type { SourceFile } from '../program/program-files.ts';
 import type { Environment } from './environment.ts';
 import type { Fabric } from './fabric/fabric.ts';
+import type { Outages } from './outages.ts';
 
 /** Process-wide dependencies, created by main.ts. */
 export interface Context {
@@ -22,6 +23,8 @@ export interface Context {
   now: () => Date;
   /** Aborted on SIGTERM. */
   stopping: AbortSignal;
+  /** Unset in tests that report nothing. */
+  outages?: Outages;
   /** Set if the rank uses NCCL. */
   fabric?: Fabric;
 }

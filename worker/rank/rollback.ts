@@ -1,15 +1,19 @@
 import { setImmediate } from 'node:timers/promises';
 import { inspectBestModel } from '../checkpoint/best.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
+import { attemptDirectory, listAttempts, listCheckpoints } from '../checkpoint/job-directory.ts';
 import { byteChunks } from '../checkpoint/state-buffer.ts';
 import { formatAddress } from '../communication/transport/connector.ts';
+import type { SavedModel } from '../graph/saved-model.ts';
 import type { PeerInfo } from '../membership/generated/control.ts';
 import { RecoveryPeer } from '../membership/recovery/service.ts';
 import type { Context } from './context.ts';
 import { decodeMetadata, type StateMetadata } from './group/metadata.ts';
 import type { Retained } from './group/retained.ts';
+import type { SnapshotHolder } from './group/snapshot-holder.ts';
 import { jobStorage } from './state/job-storage.ts';
 import { checkpointDirectory, checkResumable, type Restored } from './state/restore.ts';
+import { type FrozenWeights, Saver } from './state/saver.ts';
 import { WorkerError } from './termination.ts';
 
 /**
@@ -62,6 +66,45 @@ export async function withNewestSnapshot(
     resumedFrom,
     identity: stored,
   };
+}
+
+/**
+ * Writes a survivor's snapshot as a checkpoint if it is newer than the latest, before the survivor exits. A shrink
+ * deletes the survivors, and would otherwise lose all steps since that checkpoint.
+ * @throws StorageError, also if a later attempt has fenced this rank
+ */
+export async function saveSnapshot(
+  context: Context,
+  snapshots: SnapshotHolder,
+  { model, frozen }: { model: SavedModel | undefined; frozen: FrozenWeights },
+): Promise<void> {
+  const { config, log } = context;
+  const snapshot = await snapshots.read();
+  if (snapshot === undefined) return;
+  const storage = jobStorage(context);
+  const location = { directory: checkpointDirectory(context), jobUid: config.job.uid };
+  // A rank that does not share the volume of rank 0 sees no attempt.
+  const attempts = await listAttempts(location, storage);
+  const isStored = (await listCheckpoints(location, storage)).some(({ step }) => step >= snapshot.step);
+  if (attempts.length === 0 || isStored || (await isBestModelLost(context, snapshot))) return;
+
+  const { attempt } = config.job;
+  await storage.createDirectory(attemptDirectory({ ...location, attempt }));
+  const failed = Promise.withResolvers<never>();
+  const saver = new Saver({
+    ...location,
+    attempt,
+    keep: config.checkpoint.keep,
+    storage,
+    watch: (_, write) => write,
+    onSaved: (_, file) => log.info(`wrote the in-memory snapshot to ${file}`),
+    onFailure: failed.reject,
+  });
+  const { history, identity, warnings: _, ...state } = snapshot;
+  saver.setModel(model, frozen);
+  if (identity !== undefined) saver.setIdentity(identity);
+  saver.save({ ...state, frozen: frozen.tensors }, history);
+  await Promise.race([failed.promise, saver.flush()]);
 }
 
 /** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */

@@ -14,6 +14,7 @@ import type { Finished, Notice, StepEvent } from './compute/link.ts';
 import { type Context, times } from './context.ts';
 import { explainFailure } from './fabric/diagnosis.ts';
 import { type Group, type GroupHandlers, openGroup } from './group/group.ts';
+import { saveSnapshot } from './rollback.ts';
 import type { EarlyBuild } from './start/early-build.ts';
 import { prepareWeights, transferReporter } from './start/early-load.ts';
 import { localRank0, remoteRank0 } from './start/rank0.ts';
@@ -183,8 +184,12 @@ async function train(
   attempt.validations.begin(built.monitor, state.earlyStopping);
   telemetry.started(built, { plan, constants }, state.step, agreed, rank0);
   // A sharded rank can neither finish an update alone nor hold the whole state, so recovery uses the checkpoint.
-  if (built.sharding === 'None' && retained.snapshots && !isFinished)
+  if (built.sharding === 'None' && retained.snapshots && !isFinished) {
     compute.keepSnapshots(retained.snapshots.bufferFor(state));
+    const { snapshots } = retained;
+    const contents = { model: built.model, frozen: agreed.frozen };
+    retained.saveSnapshot = (context) => saveSnapshot(context, snapshots, contents);
+  }
   const { loss, memory = { measuredPeakBytes: 0 } } = outcome?.final ?? {};
   const handlers = { onEvent: stepEventHandler(attempt, group, agreed), flush: () => saver?.flush() };
   const finished: Finished = isFinished

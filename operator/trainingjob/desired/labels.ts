@@ -27,7 +27,7 @@ export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate
 /** Labels of all objects created for a job. */
 export function labelsOf(
   job: Pick<Job, 'name'>,
-  component: 'worker' | 'standby' | 'rendezvous',
+  component: 'worker' | 'standby' | 'reservation' | 'rendezvous',
 ): Record<string, string> {
   return {
     'app.kubernetes.io/name': 'hayate',
@@ -41,6 +41,11 @@ export function labelsOf(
 /** Whether a pod only reserves a place for a worker. See elastic/standby.ts. */
 export function isStandby({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
+}
+
+/** See elastic/reservations.ts. */
+export function isReservation({ metadata }: Pod): boolean {
+  return metadata.labels?.['app.kubernetes.io/component'] === 'reservation';
 }
 
 /** Label selector of a job's pods, as text. */

@@ -19,6 +19,8 @@ export interface SizeFacts {
   abortedStartMs: number | undefined;
   /** Growths of the last hours, including those that did not get their workers. */
   recentGrowths: number;
+  /** Older jobs in Kueue that may want the same nodes. */
+  olderRivals: number;
   /** Attempts that have ended with an eviction or a lost node. */
   recentDisruptions: number;
 }
@@ -73,6 +75,8 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
 }
 
 /** Each recent growth doubles the delay, so a flapping node takes an ever smaller share of the training time. */
-function growthDelayMs({ startupMs = 0, holdMs, recentGrowths }: SizeFacts): number {
-  return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths;
+function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderRivals }: SizeFacts): number {
+  // Rivals see a new node at the same moment, and must see each other's decision.
+  const turnMs = olderRivals * minPatienceMs;
+  return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths + turnMs;
 }

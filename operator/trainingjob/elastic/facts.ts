@@ -1,13 +1,14 @@
 /** Reads what `decideSize` needs from the observed state of an elastic job. */
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { hostnameLabel, type Pod } from '../../kube/core.ts';
+import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
 import { lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
-import type { Observed } from '../observe.ts';
+import type { Observed, StoredJob } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
@@ -20,9 +21,15 @@ import type { SizeFacts } from './decide.ts';
 const growthWindowMs = 3 * 3_600_000;
 /** Each disruption within this time shortens the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
+/** A growth that takes longer no longer keeps other jobs from growing. */
+const maxGrowthMs = 900_000;
 
-/** @param admitted see {@link SizeFacts.admitted} */
-export function sizeFacts(observed: Observed, job: Job, admitted?: number): SizeFacts {
+export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
+  /** Whether other Workloads wait for the job's quota, and so could take it while the job queues again. */
+  isContended: () => boolean;
+}
+
+export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): SizeFacts {
   const { status, nowMs } = observed;
   const { replicas, minReplicas = replicas } = job.spec.workers;
   const { resizes = [], excluded } = status.elastic ?? {};
@@ -32,12 +39,15 @@ export function sizeFacts(observed: Observed, job: Job, admitted?: number): Size
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
   // A partially scheduled job releases its nodes after this time, so it has to shrink before.
   const holdMs = job.spec.limits.startupSeconds * 1000;
+  const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
+  const rivals = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
   return {
     replicas,
     sizes: usableSizes(minReplicas, job.maxReplicas ?? replicas, excluded),
-    admitted,
+    admitted: offer?.admitted,
     placed: placedWorkers(observed, replicas),
-    spare: canGrow(status) ? roomForMoreWorkers(observed, job) : 0,
+    spare,
+    olderRivals: rivals.filter((other) => isOlder(other, observed.stored)).length,
     holdMs,
     startupMs: startupMsOf(status),
     abortedStartMs: abortedStartMsOf(status),
@@ -127,11 +137,16 @@ export function canGrow(status: TrainingJobStatus): boolean {
 }
 
 /** How many workers the job may try to add. Without Kueue, each standby pod that runs has proven room for one. */
-function roomForMoreWorkers(observed: Observed, job: Job): number {
-  const { status, standby, nodes } = observed;
+function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
+  const { status, pods, standby, nodes } = observed;
+  // The job could not return to a node that is cordoned or lost.
+  const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
+  if (pods.filter(isActive).some(isClosed)) return 0;
   // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
-  const enoughForFullSize = job.maxReplicas ?? 0;
-  if (isTrue(status, 'Admitted')) return hasNewNodes(observed) ? enoughForFullSize : 0;
+  if (isTrue(status, 'Admitted')) {
+    const mayAsk = hasNewNodes(observed) && !offer?.isContended() && hasUnclaimedRoom(observed);
+    return mayAsk ? job.maxReplicas! : 0;
+  }
   const holdsNode = (pod: Pod) => isActive(pod) && pod.status?.phase === 'Running' && !lossOfPodNode(pod, nodes);
   return standby.filter(holdsNode).length;
 }
@@ -141,13 +156,28 @@ export function hasNewNodes(observed: Observed): boolean {
   return (nodeCapacityOf(observed) ?? 0) > (observed.status.elastic?.nodeCapacity ?? Infinity);
 }
 
-/** How many of the job's workers would fit on the nodes that are up, if those were empty. */
-export function nodeCapacityOf({ pods, nodes }: Observed): number | undefined {
+/** Whether one more worker fits beside the pods of all jobs, and no other job in Kueue is about to take that room. */
+function hasUnclaimedRoom(observed: Observed): boolean {
+  const { pods, otherPods, jobs, nowMs } = observed;
+  const isGrowing = ({ status }: StoredJob) => {
+    const other = (status ?? {}) as TrainingJobStatus;
+    const [latest] = other.elastic?.resizes ?? [];
+    const isRecent = latest !== undefined && latest.to > latest.from && nowMs - Date.parse(latest.time) < maxGrowthMs;
+    return isRecent && usesKueue(other) && isTrue(other, 'Restarting');
+  };
+  const tenants = [...pods, ...otherPods()].filter((pod) => !hasEnded(pod));
+  return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !jobs.list().some(isGrowing);
+}
+
+/** How many of the job's workers would fit on the nodes that are up, if those had no pods but `tenants`. */
+export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[] = []): number | undefined {
   const worker = pods.find(isActive);
   if (worker === undefined || nodes === undefined) return undefined;
   const { [hostnameLabel]: _pinned, ...nodeSelector } = worker.spec.nodeSelector ?? {};
   const up = nodes.list().filter(({ metadata }) => lossOfNode(nodes, metadata.name) === undefined);
-  return up.reduce((sum, node) => sum + capacityFor({ ...worker.spec, nodeSelector }, node), 0);
+  const byNode = Map.groupBy(tenants, ({ spec }) => spec.nodeName);
+  const spec = { ...worker.spec, nodeSelector };
+  return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 
 /** What a failure says about the size at which it happened. Fewer workers need more memory each. */

@@ -55,7 +55,7 @@ function growthOutlook(observed: Observed, planned: TrainingJobStatus): string {
     return 'does not grow, because its checkpoints would be lost with its pods; set checkpoint.volumeClaimName';
   if (usesKueue(observed.status)) {
     const when = seesNodes
-      ? 'when a node is added, but not when quota becomes free'
+      ? 'when a node is added and no other Workload waits, but not when quota becomes free'
       : 'only at its next admission, because the operator may not list nodes';
     return `asks Kueue for more ${when}; to make it ask now, suspend and resume it`;
   }

@@ -5,6 +5,7 @@ import { hasEnded, type Node } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { Store } from '../../kube/store.ts';
 import { conditionOf } from '../conditions.ts';
+import { isReservation } from '../desired/labels.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 import { SimulatedKueue } from '../testing/simulated-kueue.ts';
 
@@ -44,7 +45,7 @@ class Pool extends SimulatedCluster {
   }
 
   #place(name: string): void {
-    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) ? [] : pod.spec.nodeName));
+    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) || isReservation(pod) ? [] : pod.spec.nodeName));
     const node = this.#nodes.list().find(({ metadata }) => !used.includes(metadata.name));
     if (node === undefined) return this.schedule(name, { reason: 'Unschedulable', message: `Insufficient ${gpu}` });
     this.pod(name).spec.nodeName = node.metadata.name;
@@ -124,11 +125,44 @@ describe('an elastic job', () => {
   it('starts within a ResourceQuota, and grows when that is raised', () => {
     const pool = new Pool(4);
     let quota = 3;
-    pool.admitPod = () => (pool.podNames.length < quota ? undefined : new ApiError(403, 'Forbidden', 'exceeded quota'));
+    const refusal = new ApiError(403, 'Forbidden', 'exceeded quota');
+    pool.admitPod = (pod) => (isReservation(pod) || pool.podNames.length < quota ? undefined : refusal);
     pool.advance(200);
     assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
     quota = 4;
     pool.advance(200);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3, 4], 'Running']);
+  });
+
+  it('keeps training at its size, and says why, if its nodes cannot be reserved', () => {
+    const pool = new Pool(3);
+    pool.advance(200);
+    const { attempt } = pool.status;
+    pool.admitPod = (pod) => (isReservation(pod) ? new ApiError(403, 'Forbidden', 'too many pods') : undefined);
+    pool.setNode(3, true);
+    pool.advance(140);
+    assert.partialDeepStrictEqual(pool.status, { phase: 'Running', attempt });
+    assert.match(pool.status.elastic!.resizes[0]!.message, /its nodes cannot be reserved: too many pods/);
+    assert.ok(pool.events.includes('ReservationRefused'));
+    pool.admitPod = () => undefined;
+    pool.advance(400);
+    assert.deepEqual([pool.status.workers?.summary, pool.pods.list().length], ['4/4', 4]);
+  });
+
+  it('keeps its admission while another Workload waits for the quota', () => {
+    const pool = new Pool(3, { scheduling: { queueName: 'gpus' } });
+    const { localQueues } = (pool.kueue = new SimulatedKueue());
+    const setPending = (pendingWorkloads: number) => {
+      const metadata = { namespace: 'other', name: 'team', resourceVersion: String(pendingWorkloads) };
+      localQueues.store.put({ metadata, spec: { clusterQueue: 'gpus' }, status: { pendingWorkloads } });
+    };
+    pool.advance(240);
+    setPending(1);
+    pool.setNode(3, true);
+    pool.advance(600);
+    assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
+    setPending(0);
+    pool.advance(240);
     assert.deepEqual([pool.sizes, pool.status.phase], [[3, 4], 'Running']);
   });
 
@@ -261,7 +295,10 @@ describe('an elastic job', () => {
     pool.kueue = new SimulatedKueue();
     pool.quota = 3;
     pool.advance(240);
-    assert.match(pool.outlook, /when a node is added, but not when quota becomes free; .* suspend and resume it/);
+    assert.match(
+      pool.outlook,
+      /when a node is added and no other Workload waits, but not when quota becomes free; .* suspend and resume it/,
+    );
     pool.setNode(4, true);
     pool.advance(1200);
     assert.deepEqual([pool.sizes, pool.status.phase, pool.status.attempt], [[3, 3], 'Running', 2]);

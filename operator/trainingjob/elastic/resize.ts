@@ -13,32 +13,36 @@ import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
 import type { Observed } from '../observe.ts';
-import { restartUncounted } from '../status/end-attempt.ts';
+import { restartUncounted, waitForNextAttempt } from '../status/end-attempt.ts';
 import { decideSize, minPatienceMs, type SizeChange, sizeInsteadOf } from './decide.ts';
-import { exclusionAfter, hasEphemeralCheckpoints, nodeCapacityOf, sizeFacts, usesKueue } from './facts.ts';
+import {
+  exclusionAfter,
+  hasEphemeralCheckpoints,
+  nodeCapacityOf,
+  type QueueOffer,
+  sizeFacts,
+  usesKueue,
+} from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
 /** The limit of the CRD for the message of a resize. */
 const maxMessageLength = 1024;
 
-/**
- * Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size.
- * @param admitted the number of pods in an admission of Kueue that the job has not used yet
- */
-export function resizeIfDue(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
+/** Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size. */
+export function resizeIfDue(observed: Observed, job: Job, plan: Plan, offer: QueueOffer | undefined): Plan {
   const isElastic = job.maxReplicas !== undefined && !job.spec.suspend;
-  const next = isElastic ? withSizeDecision(observed, job, plan, admitted) : withFullSizeRestored(observed, job, plan);
+  const next = isElastic ? withSizeDecision(observed, job, plan, offer) : withFullSizeRestored(observed, job, plan);
   return isFinished(next.status) ? withFinalSize(observed, job, next) : next;
 }
 
 /** Resizes the job once the delay of {@link decideSize} is over. Until then, `plan` applies. */
-function withSizeDecision(observed: Observed, job: Job, plan: Plan, admitted: number | undefined): Plan {
+function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: QueueOffer | undefined): Plan {
   const report = (next: Plan) => withSizeReported(observed, job, next);
   const exclusion = newExclusion(observed, job, plan);
   if (exclusion !== undefined) return report(leaveFailedSize(observed, job, plan, exclusion));
 
-  const decision = decideSize(sizeFacts(observed, job, admitted));
+  const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
   // A job that would release its pods, because it cannot get them all, continues on them instead.
   const releasesPods = endsAttempt && hasGivenUp(plan.status);
@@ -121,11 +125,33 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const message = describeResize(resizes[0]!);
   const eventOf = state === 'Excluded' || losesSteps ? warning : normal;
   const events = [eventOf(state === 'Excluded' ? 'SizeExcluded' : 'Resized', message)];
-  if (isBetweenAttempts(status)) return { actions: [], status: { ...status, elastic }, events };
-  const ended = restartUncounted(observed, job, 'Resized', message).status;
+  if (isBetweenAttempts(status))
+    return { actions: [], status: { ...status, elastic }, events, wait: waitForNextAttempt(status, 0) };
+  const { status: ended, wait } = restartUncounted(observed, job, 'Resized', message);
   // The counts of restarts stay as they were. Only the time of the next attempt is new.
   const restarts = { counted: 0, ...status.restarts, nextTime: ended.restarts!.nextTime! };
-  return { actions: [], status: { ...ended, restarts, elastic }, events };
+  return { actions: [], status: { ...ended, restarts, elastic }, events, wait };
+}
+
+/**
+ * Amends a resize whose reservations the API server has refused. A growth is cancelled, and counts as one that got no
+ * workers. A job that cannot train at its size has nothing to lose, and Kueue's webhook may refuse any reservation.
+ */
+export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
+  const { status, nowMs } = observed;
+  if (isBetweenAttempts(status)) return planned;
+  const cause = `its nodes cannot be reserved: ${refusal}`;
+  const events = [warning('ReservationRefused', cause)];
+  const { replicas } = job.spec.workers;
+  const isGrowth = isTrue(status, 'Running') && planned.status.failures?.[0]?.attempt !== status.attempt;
+  if (!isGrowth || usesKueue(status)) return { ...planned, events: [...planned.events, ...events] };
+  const resizes = resizesWith(status, { time: timestamp(nowMs), from: replicas, to: replicas, message: cause });
+  return {
+    actions: [],
+    status: { ...status, elastic: { ...status.elastic, replicas, resizes } },
+    events,
+    wait: 'Nothing',
+  };
 }
 
 const stepsLostWarning =

@@ -42,13 +42,14 @@ describe('a failing node', () => {
     assert.deepEqual(affinityOf(cluster), required(terms.map((term) => ({ ...term, matchFields }))));
   });
 
-  it('is avoided after two failures of any class, until the same thing fails on another node too', () => {
-    const cluster = runningCluster();
-    failOn(cluster, 137);
-    failOn(cluster, 17);
-    assert.deepEqual(cluster.status.avoidedNodes?.names, ['bad']);
-    failOn(cluster, 17, ['other', 'good']);
-    assert.equal(cluster.status.avoidedNodes, undefined);
+  it('is not the node on which the storage or a data source has failed, however often', () => {
+    for (const exitCode of [17, 20]) {
+      const cluster = runningCluster();
+      for (let failure = 0; failure < 3; failure++) {
+        failOn(cluster, exitCode);
+        assert.equal(cluster.status.avoidedNodes, undefined);
+      }
+    }
   });
 
   it('is not the node that happens to report a failure of the whole group first', () => {

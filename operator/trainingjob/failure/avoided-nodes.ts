@@ -1,5 +1,6 @@
 import { linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
@@ -14,36 +15,25 @@ const avoidForMs = 3_600_000;
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
- * These classes say nothing about their node: the worker was stopped from outside, another one has failed, or all fail
- * alike and it was only the first to exit.
+ * Whether a failure counts against its node. It does so only if the other workers did the same thing and did not fail.
+ * That rules out the storage, data sources and whatever else only some ranks use, or use at different times.
  */
-const unrelated: ReadonlySet<string> = new Set<CauseClass>([
-  'evicted',
-  'podDeleted',
-  'terminated',
-  'exitCodeUnknown',
-  'peerLost',
-  'fenced',
-  'allReduceTimeout',
-  'networkFailed',
-  'credentials',
-]);
-
-/** These classes stay with their node. Any other may come from the job or its storage, and follow it everywhere. */
-const local: ReadonlySet<string> = new Set<CauseClass>(['killed', 'unknown', 'podFailed', 'unresponsive']);
-
-/** Whether a failure counts against its node. It does not if the same thing has also failed on another one. */
-function countsAgainstNode(failure: Failure, recent: readonly Failure[]): boolean {
-  const { class: kind, reason, node } = failure;
+function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
   // A lack of memory is answered with a smaller plan or more workers.
-  const lacksMemory = kind === 'outOfMemory' || kind === 'memoryPlanInfeasible' || reason === 'OOMKilled';
-  if (node === undefined || unrelated.has(kind) || lacksMemory) return false;
-  return local.has(kind) || recent.every((other) => other.class !== kind || other.node === node);
+  return node !== undefined && comparable.has(kind) && reason !== 'OOMKilled';
 }
+
+const comparable: ReadonlySet<string> = new Set<CauseClass>([
+  'killed',
+  'unknown',
+  'podFailed',
+  'unresponsive',
+  'startupTimeout',
+]);
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
   const isOfDevice = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
-  return isOfDevice || reason === 'UnexpectedAdmissionError' || reason === linkDown;
+  return isOfDevice || kind === 'nodeUnfit' || reason === 'UnexpectedAdmissionError' || reason === linkDown;
 }
 
 function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {
@@ -55,11 +45,30 @@ export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: nu
   // A pinned pod bypasses the scheduler, and the kubelet would reject its affinity.
   if (spec.workers.template.spec?.['nodeName']) return undefined;
   const recent = recentFailures(status, nowMs);
-  const suspects = recent.filter((failure) => countsAgainstNode(failure, recent));
+  const suspects = recent.filter(countsAgainstNode);
   const repeated = suspects.filter((a) => suspects.some((b) => a !== b && a.node === b.node));
   const names = new Set([...recent.filter(isDeviceFault), ...repeated].flatMap(({ node }) => node ?? []));
   if (names.size === 0) return undefined;
   return { names: [...names].sort(), required: conditionOf(status, 'Restarting')?.reason !== avoidedNodesNeeded };
+}
+
+const uncompared: ReadonlySet<string> = new Set<CauseClass>([
+  'imageUnavailable',
+  'storage',
+  'noSpace',
+  'dataUnavailable',
+]);
+
+/**
+ * Nodes on which something failed that no other node has tried. New pods merely prefer other nodes, so the job neither
+ * waits nor shrinks for them.
+ */
+export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
+  const failures = recentFailures(status, nowMs).filter(
+    (each) => uncompared.has(each.class) && each.reason !== serviceUnavailable,
+  );
+  const names = [...new Set(failures.flatMap(({ node }) => node ?? []))];
+  return names.length === 0 ? undefined : { names, required: false };
 }
 
 /**

@@ -1,5 +1,6 @@
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Job } from '../desired/labels.ts';
+import { isOfOutage } from '../restart.ts';
 import { isOfLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
@@ -28,6 +29,11 @@ export function delaySeconds(
     const losses = newestFirst.filter((each) => each.node === failure.node && isOfLostNode(each));
     if (losses.slice(-maxFreeLosses).includes(failure)) {
       seconds = 0;
+      continue;
+    }
+    // A longer backoff would free the worker's node for that long, and delay the end of the outage.
+    if (isOfOutage(failure)) {
+      seconds = backoff.initialSeconds;
       continue;
     }
     const timeMs = Date.parse(failure.time);

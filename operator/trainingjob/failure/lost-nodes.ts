@@ -8,9 +8,9 @@ import { hasFailedAdmission, hasVanished, isShuttingDown } from '../kubernetes-m
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
 import { hasAnswered, seemsToTrain, type Testimony } from './testimony.ts';
 
-const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeRestarted'] as const;
+const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeNotReady', 'NodeRestarted'] as const;
 
-/** Why a node no longer runs pods. An unreachable node may still run them, if only its kubelet is cut off. */
+/** Why a node no longer runs pods. One that is unreachable or not ready may still run those that have started. */
 export interface NodeLoss {
   reason: (typeof lossReasons)[number];
   message: string;
@@ -38,6 +38,8 @@ export function lossOfNode(
   if (isShuttingDown(ready?.message) || node.spec?.taints?.some(({ key }) => shutdownTaints.includes(key)))
     return { reason: 'NodeShutdown', message: `node ${name} was shut down` };
   if (ready?.status === 'Unknown') return unreachable(name);
+  if (ready?.status === 'False')
+    return { reason: 'NodeNotReady', message: `node ${name} is not ready (${ready.message})` };
   return Date.parse(ready?.lastTransitionTime ?? '') > sinceMs ? restartOf(name) : undefined;
 }
 
@@ -79,8 +81,9 @@ export function isOfLostNode({ class: kind, reason }: Failure): boolean {
 
 /**
  * Gives a pod on a lost node the condition DisruptionTarget, so that it counts as evicted at once. Kubernetes does that
- * only after the pod's toleration, or after the worker has been taken for failed. An unreachable node counts as up
- * while its starting worker answers, or while the group still trains. In the latter case, an eviction is ignored too.
+ * only after the pod's toleration, or after the worker has been taken for failed. A node that is unreachable or
+ * not ready counts as up while its starting worker answers, or while the group still trains. In the latter case, an
+ * eviction is ignored too.
  */
 export function withNodeLoss(
   pod: Pod,
@@ -91,7 +94,7 @@ export function withNodeLoss(
   const { conditions = [] } = pod.status ?? {};
   const current = lossOfPodNode(pod, nodes);
   const isInGroup = !isStandby(pod) && attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
-  const mayBeUp = current?.reason === 'NodeUnreachable' && isInGroup;
+  const mayBeUp = isInGroup && (current?.reason === 'NodeUnreachable' || current?.reason === 'NodeNotReady');
   const isRunning = isTrue(job, 'Running');
   if (mayBeUp && !isRunning && !isBetweenAttempts(job) && hasAnswered(testimonies, pod.metadata.name)) return pod;
   if (mayBeUp && isRunning && seemsToTrain(testimonies)) {

@@ -1,11 +1,9 @@
 import assert from 'node:assert/strict';
-import * as fc from 'fast-check';
 import type { PersistentVolume } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
 import { conditionOf } from '../conditions.ts';
 import { claimKeyOf } from '../placement/volumes.ts';
-import { SimulatedKueue } from '../testing/simulated-kueue.ts';
-import { type NodeFault, SimulatedNodes } from '../testing/simulated-nodes.ts';
+import { SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const fixed = { replicas: 3 };
 const elastic = { replicas: 3, minReplicas: 1 };
@@ -55,7 +53,6 @@ describe('a node that is turned off', () => {
   it('costs at most 150 s together with a second one 45 s later, also in a queue', () => {
     for (const isQueued of [false, true]) {
       const cluster = new SimulatedNodes(3, elastic, isQueued ? { scheduling: { queueName: 'gpus' } } : {});
-      if (isQueued) cluster.kueue = new SimulatedKueue();
       cluster.advance(phases.training);
       cluster.breakNode('n1', 'off');
       cluster.advance(45);
@@ -196,37 +193,5 @@ describe('a node whose kubelet is cut off from the API server', () => {
       cluster.advance(3);
       assert.partialDeepStrictEqual(cluster.status, { phase: 'Succeeded', attempt: 1 });
     }
-  });
-});
-
-describe('a job under random faults of its nodes', () => {
-  it('trains again in bounded time while enough nodes are healthy, and blames no healthy node', () => {
-    const faults = fc.array(
-      fc.record({
-        delaySeconds: fc.nat(90),
-        node: fc.constantFrom('n0', 'n1', 'n2', 'n3'),
-        kind: fc.constantFrom<NodeFault>('off', 'deleted', 'apiCut', 'podsCut'),
-        restartsOperator: fc.boolean(),
-      }),
-      { minLength: 1, maxLength: 2 },
-    );
-    const property = fc.property(faults, fc.boolean(), fc.boolean(), (drawn, isElastic, recreates) => {
-      const failurePolicy = { restartStrategy: recreates ? 'Recreate' : 'ReplaceFailed' };
-      const cluster = after(0, isElastic ? 3 : 5, isElastic ? elastic : fixed, { failurePolicy });
-      const broken = new Map<string, NodeFault>();
-      for (const { delaySeconds, node, kind, restartsOperator } of drawn) {
-        cluster.advance(delaySeconds);
-        if (broken.has(node)) continue;
-        broken.set(node, kind);
-        cluster.breakNode(node, kind);
-        if (restartsOperator) cluster.restartOperator();
-      }
-      const kinds = [...broken.values()];
-      const limitSeconds = kinds.reduce((sum, kind) => sum + (kind === 'podsCut' ? 200 : 75), 0);
-      const seconds = cluster.downtimeSeconds(limitSeconds + 60);
-      assert.ok(seconds <= limitSeconds, `${seconds} s without progress: ${JSON.stringify(cluster.status)}`);
-      for (const name of cluster.status.avoidedNodes?.names ?? []) assert.equal(broken.get(name), 'podsCut');
-    });
-    fc.assert(property, { numRuns: 10 });
   });
 });

@@ -5,7 +5,7 @@ import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/t
 import { conditionOf } from '../conditions.ts';
 import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { type CauseClass, capitalised, type Termination } from '../restart.ts';
+import { type CauseClass, capitalised, isOfOutage, type Termination } from '../restart.ts';
 
 const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   ...permanentClasses,
@@ -23,6 +23,8 @@ const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'exitCodeUnknown',
   'noSpace',
   'unschedulable',
+  'nodeUnfit',
+  'imageUnavailable',
 ]);
 
 /** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
@@ -70,7 +72,8 @@ export function decideRestart(
   // The first shortage may be another tenant's doing. One that recurs without progress is the job's own.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
-  const isExcused = isMemoryRetry || (uncountedCauses.has(termination.class) && !isOwnShortage);
+  const isExcused =
+    isMemoryRetry || isOfOutage(termination) || (uncountedCauses.has(termination.class) && !isOwnShortage);
   const counted = action === undefined ? !isExcused : action === 'Restart';
   if (counted && restarts >= policy.maxRestarts) {
     const used =

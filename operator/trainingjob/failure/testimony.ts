@@ -1,7 +1,7 @@
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 /** What the operator has learned about a worker's contact with its peers by asking it. */
-export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability'> {
+export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability' | 'outage' | 'reachesStorage'> {
   pod: string;
   /** The worker has not answered twice in a row. */
   isSilent?: boolean | undefined;

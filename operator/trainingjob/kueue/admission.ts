@@ -192,7 +192,9 @@ function mayChangeQueue(
 /** Removes what remains of a job's former queue. */
 function withoutQueue(observed: Observed, plan: Plan, workload: Workload | undefined): Plan {
   if (conditionOf(plan.status, 'Admitted') === undefined) return plan;
-  if (workload !== undefined) return { actions: [deletion(workload)], status: observed.status, events: [] };
+  const leaving = { for: 'Queue', message: 'the job is leaving its queue' } as const;
+  if (workload !== undefined)
+    return { actions: [deletion(workload)], status: observed.status, events: [], wait: leaving };
   const conditions = plan.status.conditions!.filter(({ type }) => type !== 'Admitted');
   const status = withConditions({ ...plan.status, conditions }, observed.identity.generation, observed.nowMs, []);
   return { ...plan, status };
@@ -332,9 +334,10 @@ function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean
 function wait(queueing: Queueing, problem: Problem): Plan {
   const { observed, job, avoided } = queueing;
   const { status, pods, nowMs } = observed;
+  const inQueue = { events: [], wait: { for: 'Queue', message: problem.message } } satisfies Partial<Plan>;
   if (!isBetweenAttempts(status)) {
     const ended = restartUncounted(observed, job, problem.reason, problem.message, timestamp(nowMs));
-    return withAdmitted(observed, { ...ended, events: [] }, false, problem);
+    return withAdmitted(observed, { ...ended, ...inQueue }, false, problem);
   }
   const { overdue, ...removal } = removePods(observed, job, pods);
   // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
@@ -356,7 +359,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
     { type: 'Suspended', status: false, reason: 'Resumed', message: 'spec.suspend is false' },
   ]);
   const recheck = avoided.length > 0 && { requeueAfterMs: avoidanceRecheckMs };
-  const plan = withAdmitted(observed, { ...recheck, ...removal, status: next, events: [] }, false, problem);
+  const plan = withAdmitted(observed, { ...recheck, ...removal, ...inQueue, status: next }, false, problem);
   const delaysMs = [backoffLeftMs(queueing), evaluationLeftMs(queueing)].filter((ms) => ms > 0);
   return delaysMs.reduce(waking, plan);
 }
@@ -383,7 +386,8 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   const actions = plan.actions.filter(({ kind }) => kind !== 'createPod');
   const blocked = actions.length < plan.actions.length ? [{ type: 'Running', status: false, ...problem } as const] : [];
   const status = completeStatus(observed, plan.status, blocked);
-  return withAdmitted(observed, { ...plan, actions, status }, true, problem);
+  const wait = blocked.length > 0 ? ({ for: 'Queue', message: problem.message } as const) : plan.wait;
+  return withAdmitted(observed, { ...plan, actions, status, wait }, true, problem);
 }
 
 /** The steps from an admission that has ended to a place in the queue. See docs/design/operator-and-recovery.md. */

@@ -185,7 +185,8 @@ export function afterFailedReplacement(observed: Observed, job: Job, workload: W
 /** Does not start the next attempt, whose nodes are about to change. */
 function withoutNextAttempt({ status }: Observed, plan: Plan): Plan {
   const startsAttempt = isBetweenAttempts(status) && !isBetweenAttempts(plan.status);
-  return startsAttempt ? { actions: [], status, events: [] } : plan;
+  const wait = { for: 'Queue', message: 'the job has asked Kueue for other nodes' } as const;
+  return startsAttempt ? { actions: [], status, events: [], wait } : plan;
 }
 
 const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? '';

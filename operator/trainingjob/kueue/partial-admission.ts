@@ -2,9 +2,10 @@
  * Keeps the quota of an elastic job equal to its size. An admission can shrink, through `reclaimablePods`, but never
  * grow. Source: sigs.k8s.io/kueue v0.19, pkg/workload/workload.go.
  */
-import { type KueueCaches, trueCondition, type Workload } from '../../kube/kueue.ts';
+import { type KueueCaches, type LocalQueue, trueCondition, type Workload } from '../../kube/kueue.ts';
 import { isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
+import type { QueueOffer } from '../elastic/facts.ts';
 import type { Observed } from '../observe.ts';
 import { isAwaited } from '../removal.ts';
 import { podSetName, workloadName } from './workload.ts';
@@ -16,11 +17,15 @@ function admittedPods({ spec, status }: Workload): number {
   return Math.min(status?.admission?.podSetAssignments[0]?.count ?? count, unclaimed);
 }
 
-/** The size of an admission that the job's status does not show yet. */
-export function newlyAdmittedPods({ identity, status }: Observed, { workloads }: KueueCaches): number | undefined {
+/** What its queue offers an elastic job. */
+export function offerOfQueue({ identity, status }: Observed, { workloads, localQueues }: KueueCaches): QueueOffer {
   const workload = workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
-  if (workload === undefined || isTrue(status, 'Admitted') || !isBetweenAttempts(status)) return undefined;
-  return trueCondition(workload, 'Admitted') && admittedPods(workload);
+  const isNew = workload !== undefined && !isTrue(status, 'Admitted') && isBetweenAttempts(status);
+  const sharesQuota = ({ spec }: LocalQueue) => spec?.clusterQueue === workload?.status?.admission?.clusterQueue;
+  return {
+    admitted: isNew ? trueCondition(workload, 'Admitted') && admittedPods(workload) : undefined,
+    isContended: () => localQueues.store.list().some((queue) => sharesQuota(queue) && queue.status?.pendingWorkloads),
+  };
 }
 
 /** The job has decided on a larger size than its admission allows, so it has to queue again. */

@@ -22,11 +22,11 @@ import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { pendingRecovery, replacedIn, survivorFailures } from '../recovery.ts';
-import { isAwaited, type Removal, removePods } from '../removal.ts';
+import { isAwaited, isTerminating, type Removal, removePods, waitForEnd } from '../removal.ts';
 import { attemptOf, indexOf, isStop, workerState } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
-import { rescheduleDelayMs } from '../startup.ts';
-import { fail } from '../status/end-attempt.ts';
+import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
+import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
 
 /** Starts the next attempt once the pods that it replaces are deleted and the backoff has elapsed. */
@@ -41,16 +41,24 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
-  const isBlocked = pods.some((pod) => isAwaited(observed, job, pod, recovery !== undefined));
-  if (isBlocked || waitMs > 0) {
+  // A job that resumes from its predecessor needs the checkpoint that the predecessor's rank 0 is saving.
+  const savers =
+    job.spec.checkpoint.resumeFrom === job.name ? observed.orphans.filter((pod) => indexOf(pod) === 0) : [];
+  const blocker = [...pods, ...savers.filter(isTerminating)].find((pod) =>
+    isAwaited(observed, job, pod, recovery !== undefined),
+  );
+  if (blocker !== undefined || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
     // The counts are frozen during a recovery, or each survivor that becomes unready would cost a write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
     const next = completeStatus(observed, waiting, overdue ? [accepted, overdue] : waitingConditions(status));
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
-    return { ...removal, ...(!isBlocked && { requeueAfterMs }), status: next, events: [] };
+    if (blocker !== undefined)
+      return { ...removal, status: next, events: [], wait: waitForEnd(observed, job, blocker) };
+    return { ...removal, requeueAfterMs, status: next, events: [], wait: waitForNextAttempt(status, waitMs) };
   }
-  const attempt = (status.attempt ?? 0) + 1;
+  // A new job skips the attempts of a deleted one whose pods remain, since its pods would have the same names.
+  const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
   const { avoidedNodes: _previous, recovery: _replaced, ...kept } = status;
@@ -77,6 +85,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     actions: [],
     status: next,
     events: [normal('Started', message)],
+    wait: waitForScheduler(attempt),
     credentialsRequest: { job, attempt, reusable },
   };
 }
@@ -152,8 +161,9 @@ export function cleanUp(observed: Observed, job: Job): Plan {
   const conditions = (status.conditions ?? []).map((c) => ({ ...c, observedGeneration: job.generation }));
   const current = { ...status, observedGeneration: job.generation, conditions };
   const settled = withConditions(current, job.generation, nowMs, []);
-  const plan = {
+  const plan: Plan = {
     ...removal,
+    wait: 'Nothing',
     status: withReady(withProgress(settled, observed), observed, job),
     events: specChangeEvents(observed, job),
   };
@@ -184,7 +194,8 @@ export function rejectSpec(observed: Observed): Plan {
     },
   ]);
   const hasChanged = known?.status !== 'False' || known.message !== conditionOf(status, 'Accepted')?.message;
-  return { actions: [], status, events: hasChanged ? [warning('Invalid', message)] : [] };
+  const wait = isTrue(status, 'Running') ? 'Nothing' : ({ for: 'User', message } as const);
+  return { actions: [], status, events: hasChanged ? [warning('Invalid', message)] : [], wait };
 }
 
 /** Deletes all pods of a suspended job. */
@@ -202,5 +213,5 @@ export function suspend(observed: Observed, job: Job): Plan {
     { type: 'Suspended', status: true, ...why },
   ]);
   const events = isStopped ? [] : [normal('Suspended', why.message)];
-  return { ...removal, status: next, events };
+  return { ...removal, status: next, events, wait: { for: 'User', message: why.message } };
 }

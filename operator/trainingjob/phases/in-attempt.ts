@@ -1,6 +1,7 @@
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { podAttemptOf, type Replacement } from '@hayate/crds/recovery.ts';
+import { isSharedService } from '@hayate/crds/waiting.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
@@ -14,12 +15,13 @@ import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
 import { canShrinkInstead } from '../elastic/facts.ts';
-import { capacityWaitMs, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { onReservedNode } from '../elastic/reservations.ts';
+import { capacityWaitMs, doubtedNodes, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
-import { isAwaited, removePods } from '../removal.ts';
+import { isAwaited, removePods, waitForEnd } from '../removal.ts';
 import {
   attemptOf,
   causeGraceMs,
@@ -44,6 +46,7 @@ import {
 import { completeStatus, countWorkers, isMember, stragglerEvents } from '../status/status.ts';
 import { type Group, groupOf } from './group.ts';
 import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.ts';
+import { unfitNode } from './unfit-node.ts';
 
 /**
  * Plans the current attempt. Missing pods are created until all have existed at the same time. After that, any lost
@@ -73,9 +76,11 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const memberPods = members.map(({ pod }) => pod);
   const unresponsive = isExiting ? undefined : unresponsiveWorker(observed, job, memberPods);
   if (unresponsive && unresponsive.leftMs <= 0) return endAfterFailure(observed, job, group, unresponsive.termination);
+  const unfit = isExiting ? undefined : unfitNode(observed, memberPods);
+  if (unfit && unfit.leftMs <= 0) return endAttempt(observed, job, unfit.termination);
   const problem = rejoinProblem(observed, job, group);
   if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
-  delaysMs.push(...[unresponsive, problem].flatMap((pending) => pending?.leftMs ?? []));
+  delaysMs.push(...[unresponsive, unfit, problem].flatMap((pending) => pending?.leftMs ?? []));
 
   if (needsAvoidedNodes(status.avoidedNodes, memberPods) && !canShrinkInstead(observed, job, memberPods)) {
     const waitMs = capacityWaitMs(status, memberPods, observed.nowMs);
@@ -94,14 +99,15 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const stale = pods.filter((pod) => !isMember(pod, status, size));
   const removal = removePods(observed, job, stale);
   if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
-  const isBlocked = stale.some((pod) => isAwaited(observed, job, pod, status.recovery !== undefined));
-  const mayCreate = !isBlocked && !wasComplete && terminations.length === 0;
+  const blocker = stale.find((pod) => isAwaited(observed, job, pod, status.recovery !== undefined));
+  const mayCreate = blocker === undefined && !wasComplete && terminations.length === 0;
   const create: Action[] = [];
   for (const index of mayCreate ? missing.slice(0, maxActionsPerReconcile) : []) {
     if (status.credentials === undefined) return restartForCredentials(observed, job);
     const replacement = replacementOf(observed, job, group, index);
     const pod = withAvoidedNodes(podOf(job, status, index, attempt, settings, replacement), status.avoidedNodes);
-    create.push({ kind: 'createPod', pod: withCredentials(pod, status.credentials) });
+    const steered = onReservedNode(withAvoidedNodes(pod, doubtedNodes(status, observed.nowMs)), observed);
+    create.push({ kind: 'createPod', pod: withCredentials(steered, status.credentials) });
   }
 
   const conditions =
@@ -109,7 +115,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
       ? runningConditions(observed, members)
       : [accepted, withOverdue(startup.condition, removal.overdue)];
   const compilation = compilationOf(observed);
-  const preparation = preparationOf(observed);
+  const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
   const isRejoining = status.recovery !== undefined && !isRunning;
   // Survivors become unready and ready one by one, which must not cost a status write each.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
@@ -123,7 +129,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const weights = conditionOf(next, 'InitialWeightsMatched');
   const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
   const source = reportSource(job, attempt, members, (zero) => isRejoining || !seemsUp(zero));
+  const isBlocked = blocker !== undefined && missing.length > 0;
   return {
+    wait: isBlocked ? waitForEnd(observed, job, blocker) : (startup?.wait ?? 'Nothing'),
     actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
     status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
     events: [
@@ -158,7 +166,8 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
   const message = `attempt ${status.attempt}: ${cause.message}; the job fails unless Kubernetes reports a lost node`;
   const reason = isNotice ? 'Terminated' : 'Unresponsive';
   const waiting = { type: 'Running', status: isTrue(status, 'Running'), reason, message } as const;
-  return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], requeueAfterMs: leftMs };
+  const wait = { for: 'Workers', message, leftMs } as const;
+  return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], wait };
 }
 
 /** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */

@@ -78,8 +78,8 @@ function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): bo
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }
 
-/** How many such pods fit on the node if it is empty. */
-export function capacityFor(pod: PodSpec, node: Node): number {
+/** How many such pods fit on the node if it has no pods but `tenants`. */
+export function capacityFor(pod: PodSpec, node: Node, tenants: readonly Pod[] = []): number {
   const { spec, status } = node;
   if (spec?.unschedulable || !selectsNode(pod, node)) return 0;
   const repels = (spec?.taints ?? []).some(
@@ -94,7 +94,9 @@ export function capacityFor(pod: PodSpec, node: Node): number {
   );
   if (repels) return 0;
   const allocatable: Record<string, string> = { pods: '110', ...status?.allocatable };
-  const counts = [...requestsOf(pod)].map(([name, amount]) => (parseQuantity(allocatable[name]) ?? 0) / amount);
+  const usedOf = (name: string) => tenants.reduce((sum, tenant) => sum + (requestsOf(tenant.spec).get(name) ?? 0), 0);
+  const freeOf = (name: string) => Math.max(0, (parseQuantity(allocatable[name]) ?? 0) - usedOf(name));
+  const counts = [...requestsOf(pod)].map(([name, amount]) => freeOf(name) / amount);
   // The margin absorbs rounding, as in 0.3 / 0.1.
   return Math.floor(Math.min(...counts) + 1e-9);
 }

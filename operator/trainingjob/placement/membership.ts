@@ -25,7 +25,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
     const isNew = conditionOf(observed.status, 'Running')?.reason !== problem.reason;
     const status = completeStatus(observed, plan.status, [{ type: 'Running', status: false, ...problem }]);
     const events = isNew ? [...plan.events, warning(problem.reason, problem.message)] : plan.events;
-    return { ...plan, actions: otherActions, status, events };
+    return { ...plan, actions: otherActions, status, events, wait: { for: 'Queue', message: problem.message } };
   }
 
   // A replacement follows the surviving pods: alone in a new group, it would never reach the minimum size.

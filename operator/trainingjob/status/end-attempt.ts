@@ -1,7 +1,8 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { accepted, isTrue, normal, warning } from '../conditions.ts';
-import type { Plan } from '../decision.ts';
+import { isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
+import { accepted, conditionOf, isTrue, normal, warning } from '../conditions.ts';
+import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
@@ -19,9 +20,13 @@ import { completeStatus, countWorkers } from './status.ts';
 export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
   const { status, nowMs } = observed;
   const attempt = status.attempt ?? 0;
-  // A survivor that gave up, or a replacement with another program or image, is no new failure.
-  if (isRecovering(status) && (termination.class === 'peerLost' || termination.class === 'configuration'))
-    return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
+  // A survivor that gave up, or a replacement with another program or image, is no new failure. Nor is a worker that
+  // gave up on its peers during an outage.
+  const isPeerLost = termination.class === 'peerLost';
+  const hasGivenUp = isRecovering(status)
+    ? isPeerLost || termination.class === 'configuration'
+    : isPeerLost && isSharedService(status.waiting?.for);
+  if (hasGivenUp) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const memory = decideMemoryRetry(termination, job, status);
   const decision = decideRestart(
@@ -55,7 +60,17 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
   const event = warning('Restarting', `${message}; ${action}${when}`);
   const lowered = memory.isRetry ? loweredBudgetCondition(job, next) : [];
-  return { actions: [], status: next, events: [event, ...lowered.map((each) => warning(each.type, each.message))] };
+  const events = [event, ...lowered.map((each) => warning(each.type, each.message))];
+  return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
+}
+
+/** The wait during a backoff of `leftMs`. If the job restarts because of an outage, it waits for that service. */
+export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): Wait {
+  const message = conditionOf(status, 'Restarting')?.message ?? 'the job is about to start';
+  const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
+  return failure?.reason === serviceUnavailable
+    ? { for: 'DataSource', message }
+    : { for: 'NextAttempt', message, leftMs };
 }
 
 /**
@@ -95,7 +110,7 @@ export function fail(observed: Observed, reason: ConditionReason, message: strin
     { type: 'Restarting', status: false, reason: 'Failed', message },
     { type: 'Failed', status: true, reason, message },
   ]);
-  return { actions: [], status: next, events: [warning('Failed', message)] };
+  return { actions: [], status: next, events: [warning('Failed', message)], wait: 'Nothing' };
 }
 
 /** Ends an attempt that could not get all its pods, to be retried later. Not counted as a failure. */
@@ -169,7 +184,8 @@ export function restartUncounted(
     { type: 'Running', status: false, reason, message },
     { type: 'Restarting', status: true, reason, message },
   ]);
-  return { actions: [], status: next, events: [normal('Restarting', message)] };
+  const wait = waitForNextAttempt(next, Date.parse(nextTime) - observed.nowMs);
+  return { actions: [], status: next, events: [normal('Restarting', message)], wait };
 }
 
 /** Marks the job as succeeded, once every worker has finished. */
@@ -195,5 +211,5 @@ export function succeed(observed: Observed, job: Job): Plan {
     { type: 'Suspended', status: false, reason: 'Succeeded', message },
     { type: 'Succeeded', status: true, reason: 'AllWorkersSucceeded', message },
   ]);
-  return { actions: [], status: next, events: [normal('Succeeded', message)] };
+  return { actions: [], status: next, events: [normal('Succeeded', message)], wait: 'Nothing' };
 }

@@ -34,7 +34,7 @@ const maxBytes = 64 * 1024;
 /**
  * Tracks the latest report of each job's rank 0: from `GET /status` while it runs, and then from its termination
  * message. Reports of another job or attempt are ignored. The latest report is kept until `forget`, since a finished
- * worker no longer responds. While rank 0 does not report that it trains, other workers are asked too.
+ * worker no longer responds. While rank 0 does not train, or reports an outage, other workers are asked too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -106,7 +106,9 @@ export class ReportReader {
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
     const answers = [
       first,
-      ...(isTraining ? [] : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
+      ...(isTraining && report.outage === undefined
+        ? []
+        : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
     ];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
@@ -140,8 +142,8 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
 
 /** A busy worker may miss one poll, and its previous testimony then stands. */
 function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): Testimony {
-  if (hasAnswered)
-    return { pod, attempt: report?.job.attempt, lostPeer: report?.lostPeer, reachability: report?.reachability };
+  const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
+  if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
   if (missed?.has(pod)) return { pod, isSilent: true };
   return poll?.testimonies.find((previous) => previous.pod === pod) ?? { pod };
 }

@@ -1,12 +1,16 @@
+import assert from 'node:assert/strict';
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { labels, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { hasEnded, type NetworkPolicy, type Pod, type Service, type Terminated } from '../../kube/core.ts';
 import type { ApiError } from '../../kube/errors.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
+import { controllerOf } from '../../kube/object.ts';
 import { Store } from '../../kube/store.ts';
+import { isFinished, isTrue } from '../conditions.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
+import { isReservation } from '../desired/labels.ts';
 import type { Poll, Testimony } from '../failure/testimony.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
@@ -14,7 +18,6 @@ import { type Caches, type Observed, observe, type StoredJob } from '../observe.
 import { planJob, planOutcome } from '../plan.ts';
 import type { SimulatedKueue } from './simulated-kueue.ts';
 
-const key = 'n/vgg';
 const settings = { workerImage: 'w:1', gpuWorkerImage: 'w-gpu:1', serviceAccount: 'n/hayate-operator' };
 
 /** A minimal spec. `overrides` replace entire sections. */
@@ -40,12 +43,12 @@ export class SimulatedCluster {
   readonly writes: string[] = [];
   readonly events: string[] = [];
   readonly jobs = new Store<StoredJob>(shortageIndex);
-  readonly pods = new Store<Pod>(() => key);
+  readonly pods = new Store<Pod>((pod) => `n/${controllerOf(pod)?.name}`);
   readonly services = new Store<Service>();
   readonly networkPolicies = new Store<NetworkPolicy>();
   readonly podGroups = new Store();
   /** Admission control: returns the error with which the next pod is rejected. */
-  admitPod: () => ApiError | undefined = () => undefined;
+  admitPod: (pod: Pod) => ApiError | undefined = () => undefined;
   gangs: GangIntegration[] = [];
   jobDefaults: JobDefaults | undefined;
   kueue: SimulatedKueue | undefined;
@@ -56,25 +59,28 @@ export class SimulatedCluster {
   /** The success of rank 0 that the operator has seen in a watch event. */
   success: { uid: string; attempt: number } | undefined;
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
+  readonly #key: string;
   #version = 0;
 
-  constructor(spec: object = specOf()) {
-    const metadata = { name: 'vgg', namespace: 'n', uid: 'job-1', generation: 1, resourceVersion: this.#next() };
+  constructor(spec: object = specOf(), name = 'vgg') {
+    this.#key = `n/${name}`;
+    const metadata = { name, namespace: 'n', uid: 'job-1', generation: 1, resourceVersion: this.#next() };
     this.jobs.put({ apiVersion, kind: resource.kind, metadata, spec });
   }
 
   get job(): StoredJob | undefined {
-    return this.jobs.get(key);
+    return this.jobs.get(this.#key);
   }
 
   get status(): TrainingJobStatus {
     return this.job?.status ?? {};
   }
 
-  /** Sorted pod names. */
+  /** Sorted names of the worker and standby pods. */
   get podNames(): string[] {
     return this.pods
-      .list()
+      .indexed(this.#key)
+      .filter((pod) => !isReservation(pod))
       .map((pod) => pod.metadata.name)
       .sort();
   }
@@ -86,11 +92,11 @@ export class SimulatedCluster {
 
   observe(): Observed | undefined {
     return observe(
-      key,
+      this.#key,
       this,
       { report: this.report, poll: this.poll, success: this.success },
       this.nowMs,
-      this.#delays.of(key),
+      this.#delays.of(this.#key),
     );
   }
 
@@ -112,11 +118,14 @@ export class SimulatedCluster {
     let rejection: ApiError | undefined;
     for (const action of plan.actions) {
       if (left-- <= 0) return plan.actions.length;
-      if (action.kind === 'createPod') rejection ??= this.admitPod();
+      if (action.kind === 'createPod') rejection ??= this.admitPod(action.pod);
       if (action.kind !== 'createPod' || rejection === undefined) this.#perform(action);
     }
     const outcome = planOutcome(observed, plan, rejection);
     const { status, events } = outcome;
+    // Every test of the planner checks that no job waits without saying for what.
+    const isWaiting = !isTrue(status, 'Running') && !isFinished(status) && !observed.deleting;
+    assert.ok(!isWaiting || status.waiting?.message, `a wait without a name: ${JSON.stringify(status)}`);
     this.requested = { ...outcome, ...(plan.reportSource && { reportSource: plan.reportSource }) };
     const patch = mergeDiff(observed.written, status);
     if (patch === undefined) return plan.actions.length;
@@ -142,7 +151,7 @@ export class SimulatedCluster {
 
   /** Forgets what the operator keeps only in memory. */
   restartOperator(): void {
-    this.#delays.forget(key);
+    this.#delays.forget(this.#key);
     this.success = undefined;
     this.poll = undefined;
   }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import {
   hasQuota,
   type KueueCaches,
+  type LocalQueue,
   type PriorityClass,
   type ResourceFlavor,
   type Workload,
@@ -20,7 +21,7 @@ function served<T extends KubeObject>(...objects: T[]) {
 /** Kueue's API with the LocalQueue `gpus` and at most one Workload. The test acts as Kueue's controller. */
 export class SimulatedKueue implements KueueCaches {
   readonly workloads = served<Workload>();
-  readonly localQueues = served<KubeObject>({ metadata: { namespace: 'n', name: 'gpus' } });
+  readonly localQueues = served<LocalQueue>({ metadata: { namespace: 'n', name: 'gpus' } });
   readonly flavors = served<ResourceFlavor>({
     metadata: { name: 'spot' },
     spec: { nodeLabels: { pool: 'spot' }, tolerations: [{ key: 'spot', operator: 'Exists' }] },

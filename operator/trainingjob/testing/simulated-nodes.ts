@@ -1,20 +1,59 @@
 import { isDeepStrictEqual } from 'node:util';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
+import type { sharedServices } from '@hayate/crds/waiting.ts';
 import { configVariable, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
+import { isReservation, isStandby } from '../desired/labels.ts';
 import type { Testimony } from '../failure/testimony.ts';
-import { capacityFor } from '../placement/competition.ts';
+import type { Observed } from '../observe.ts';
+import { capacityFor, selectsNode } from '../placement/competition.ts';
+import { isActive } from '../placement/membership.ts';
 import { indexOf } from '../restart.ts';
 import { SimulatedCluster, specOf } from './simulated-cluster.ts';
+import { SimulatedKueue } from './simulated-kueue.ts';
 
 const gpu = 'nvidia.com/gpu';
 
 /** The defaults of Kubernetes and Hayate. A dead node is noticed 50 s after its last lease, by a loop of 5 s. */
-const seconds = { untilUnknown: 55, toleration: 300, podCollection: 60, heartbeat: 30, poll: 5, storageRetries: 130 };
+const seconds = {
+  untilUnknown: 55,
+  untilNotReady: 40,
+  untilDiskPressure: 10,
+  toleration: 300,
+  podCollection: 60,
+  heartbeat: 30,
+  poll: 5,
+  hubRetries: 60,
+  storageRetries: 130,
+};
 
-/** `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. */
-export type NodeFault = 'off' | 'deleted' | 'apiCut' | 'podsCut';
+/**
+ * `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. Running workers
+ * survive `runtimeDead`. With `noRegistry` and `noStorage`, only this node cannot reach that service.
+ */
+export const nodeFaults = [
+  'off',
+  'deleted',
+  'apiCut',
+  'podsCut',
+  'runtimeDead',
+  'diskFull',
+  'noRegistry',
+  'noStorage',
+] as const;
+export type NodeFault = (typeof nodeFaults)[number];
+export type Service = (typeof sharedServices)[number];
+
+/** What the jobs of a simulation share. */
+interface Site {
+  names: string[];
+  nodes: Store<Node>;
+  faults: Map<string, { fault: NodeFault; sinceMs: number }>;
+  /** The services that are down. */
+  outages: Set<Service>;
+  jobs: SimulatedNodes[];
+}
 
 /** A worker's process. The operator sees it only through its kubelet and its /status. */
 interface Process {
@@ -31,11 +70,12 @@ interface Process {
   completeSeconds: number;
   isTraining: boolean;
   lostPeer?: Testimony['lostPeer'];
+  outage?: Testimony['outage'];
   exitCode?: number;
 }
 
 /**
- * A job on nodes of one GPU each, with a scheduler, kubelets, the node lifecycle controller and workers that keep the
+ * Jobs on nodes of one GPU each, with a scheduler, kubelets, the node lifecycle controller and workers that keep the
  * timing of real ones. The operator reconciles only after a change, or when it has asked to.
  */
 export class SimulatedNodes extends SimulatedCluster {
@@ -44,30 +84,69 @@ export class SimulatedNodes extends SimulatedCluster {
   startSeconds = 20;
   /** One step takes a second, and none is lost. */
   step = 0;
-  readonly #nodes = new Store<Node>();
-  readonly #faults = new Map<string, { fault: NodeFault; sinceMs: number }>();
+  readonly #site: Site;
   readonly #processes = new Map<string, Process>();
   readonly #pulled = new Map<string, number>();
   readonly #missedPolls = new Set<string>();
-  readonly #names: string[];
   #seen: unknown;
   #dueMs = 0;
 
-  constructor(nodes: number, workers: object, spec: object = {}) {
+  /** @param nodes a number of new nodes, or a job whose nodes this one competes for */
+  constructor(nodes: number | SimulatedNodes, workers: object, spec: object = {}) {
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 100_000 };
     const checkpoint = { directory: 's3://models/vgg' };
-    super(specOf({ workers: { resourceName: gpu, ...workers }, training, checkpoint, ...spec }));
-    this.nodes = { availability: 'served', store: this.#nodes };
-    this.#names = Array.from({ length: nodes }, (_, index) => `n${index}`);
+    const name = typeof nodes === 'number' ? 'vgg' : `rival${nodes.#site.jobs.length}`;
+    super(specOf({ workers: { resourceName: gpu, ...workers }, training, checkpoint, ...spec }), name);
+    if (typeof nodes === 'number') {
+      const names = Array.from({ length: nodes }, (_, index) => `n${index}`);
+      this.#site = { names, nodes: new Store(), faults: new Map(), outages: new Set(), jobs: [] };
+    } else {
+      this.#site = nodes.#site;
+      this.nowMs = nodes.nowMs;
+    }
+    this.#site.jobs.push(this);
+    this.nodes = { availability: 'served', store: this.#site.nodes };
+    if ('scheduling' in spec) this.kueue = new SimulatedKueue();
     this.#controlNodes();
   }
 
+  get outages(): Set<Service> {
+    return this.#site.outages;
+  }
+
+  /** The nodes of the job's workers that have not ended, sorted. */
+  get workerNodes(): string[] {
+    const workers = this.pods.list().filter((pod) => isActive(pod) && !isStandby(pod) && !isReservation(pod));
+    return workers.flatMap(({ spec }) => spec.nodeName ?? []).sort();
+  }
+
+  override observe(): Observed | undefined {
+    const observed = super.observe();
+    const others = this.#site.jobs.filter((job) => job !== this);
+    const otherPods = () => others.flatMap((job) => job.pods.list());
+    for (const other of others) this.jobs.put(other.job!);
+    return observed && { ...observed, otherPods };
+  }
+
   breakNode(name: string, fault: NodeFault): void {
-    this.#faults.set(name, { fault, sinceMs: this.nowMs });
+    this.#site.faults.set(name, { fault, sinceMs: this.nowMs });
   }
 
   healNode(name: string): void {
-    this.#faults.delete(name);
+    this.#site.faults.delete(name);
+  }
+
+  /** Deletes the job, and creates it again at once. The garbage collector deletes its pods. */
+  applyAgain(): void {
+    const { metadata, status: _status, ...job } = this.job!;
+    for (const pod of this.pods.list()) this.deletePod(pod.metadata.name);
+    this.jobs.put({ ...job, metadata: { ...metadata, uid: `${metadata.uid}-again`, resourceVersion: 'again' } });
+    for (const store of [this.services, this.networkPolicies]) store.replace([]);
+  }
+
+  /** Kills the workers of a node. */
+  kill(node: string): void {
+    for (const process of this.#live()) if (process.node === node) process.exitCode = 137;
   }
 
   /** Makes the workers of a node exit as after SIGTERM, although nobody has deleted their pods. */
@@ -75,15 +154,25 @@ export class SimulatedNodes extends SimulatedCluster {
     for (const process of this.#live()) if (process.node === node) process.exitCode = exitCodes.terminated;
   }
 
+  /** Advances all jobs. The scheduler takes the oldest pod first, and is faster than the operator. */
   advance(duration: number): void {
+    const { jobs } = this.#site;
+    const schedule = () => {
+      const pending = jobs.flatMap((job) => job.pods.list().flatMap((pod) => (pod.spec.nodeName ? [] : { job, pod })));
+      const createdMs = (pod: Pod) => Date.parse(pod.metadata.creationTimestamp!);
+      for (const { job, pod } of pending.sort((a, b) => createdMs(a.pod) - createdMs(b.pod))) job.#place(pod);
+    };
     for (let second = 0; second < duration; second++) {
-      this.nowMs += 1000;
-      this.#controlNodes();
-      this.#runWorkers();
-      for (const pod of this.pods.list()) this.#runKubelet(pod);
-      if (this.nowMs % (1000 * seconds.poll) === 0) this.#askWorkers();
-      this.#runOperator();
-      for (const pod of this.pods.list()) if (pod.spec.nodeName === undefined) this.#place(pod);
+      for (const job of jobs) job.nowMs += 1000;
+      for (const job of jobs) {
+        job.#controlNodes();
+        job.#runWorkers();
+        for (const pod of job.pods.list()) job.#runKubelet(pod);
+        if (job.nowMs % (1000 * seconds.poll) === 0) job.#askWorkers();
+      }
+      schedule();
+      for (const job of jobs) job.#runOperator();
+      schedule();
     }
   }
 
@@ -106,32 +195,47 @@ export class SimulatedNodes extends SimulatedCluster {
   }
 
   #runOperator(): void {
-    const versions = () => [...this.pods.list(), ...this.#nodes.list()].map(({ metadata }) => metadata.resourceVersion);
+    const versions = () =>
+      [this.job!, ...this.pods.list(), ...this.#site.nodes.list()].map(({ metadata }) => metadata.resourceVersion);
     const state = () => [versions(), this.poll, this.report, this.kueue?.workload];
     if (this.kueue?.workload) this.kueue.admit();
-    if (isDeepStrictEqual(state(), this.#seen) && this.nowMs < this.#dueMs) return;
+    // Each report of a job that trains is followed by a reconcile. Only a job with rivals learns something from it.
+    const isPolled = this.#site.jobs.length > 1 && this.nowMs % (1000 * seconds.poll) === 0;
+    if (!isPolled && isDeepStrictEqual(state(), this.#seen) && this.nowMs < this.#dueMs) return;
     this.reconcile();
     this.#seen = state();
     this.#dueMs = this.nowMs + (this.requested.requeueAfterMs ?? Infinity);
   }
 
   #secondsOf(node: string | undefined, ...faults: NodeFault[]): number {
-    const broken = this.#faults.get(node ?? '');
+    const broken = this.#site.faults.get(node ?? '');
     return broken && faults.includes(broken.fault) ? (this.nowMs - broken.sinceMs) / 1000 : -1;
   }
 
   #controlNodes(): void {
-    for (const name of this.#names) {
-      const isUnknown = this.#secondsOf(name, 'off', 'apiCut') >= seconds.untilUnknown;
-      const metadata = { name, labels: { pool: 'spot' }, resourceVersion: String(isUnknown) };
-      const taints = isUnknown ? [{ key: 'node.kubernetes.io/unreachable', effect: 'NoSchedule' }] : [];
-      const conditions = [{ type: 'Ready', status: isUnknown ? 'Unknown' : 'True' }];
-      if (this.#secondsOf(name, 'deleted') >= 0) this.#nodes.remove({ metadata });
-      else this.#nodes.put({ metadata, spec: { taints }, status: { conditions, allocatable: { [gpu]: '1' } } });
+    const { names, nodes } = this.#site;
+    for (const name of names) {
+      const symptoms = {
+        unreachable: this.#secondsOf(name, 'off', 'apiCut') >= seconds.untilUnknown,
+        'not-ready': this.#secondsOf(name, 'runtimeDead') >= seconds.untilNotReady,
+        'disk-pressure': this.#secondsOf(name, 'diskFull') >= seconds.untilDiskPressure,
+      };
+      const keys = Object.entries(symptoms).flatMap(([key, holds]) => (holds ? `node.kubernetes.io/${key}` : []));
+      const metadata = { name, labels: { pool: 'spot' }, resourceVersion: `v${keys.join()}` };
+      const taints = keys.map((key) => ({ key, effect: 'NoSchedule' }));
+      const reported = symptoms['not-ready']
+        ? { status: 'False', message: 'container runtime is down' }
+        : { status: 'True' };
+      const conditions = [{ type: 'Ready', ...(symptoms.unreachable ? { status: 'Unknown' } : reported) }];
+      if (this.#secondsOf(name, 'deleted') >= 0) nodes.remove({ metadata });
+      else nodes.put({ metadata, spec: { taints }, status: { conditions, allocatable: { [gpu]: '1' } } });
     }
     for (const pod of this.pods.list()) {
       const { name, deletionTimestamp } = pod.metadata;
-      const unknownSeconds = this.#secondsOf(pod.spec.nodeName, 'off', 'apiCut') - seconds.untilUnknown;
+      const unknownSeconds = Math.max(
+        this.#secondsOf(pod.spec.nodeName, 'off', 'apiCut') - seconds.untilUnknown,
+        this.#secondsOf(pod.spec.nodeName, 'runtimeDead') - seconds.untilNotReady,
+      );
       // Nothing changes for a pod that was not ready.
       const isReady = pod.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True');
       if (unknownSeconds >= 0 && isReady) this.#setCondition(name, { type: 'Ready', status: 'False' });
@@ -148,16 +252,21 @@ export class SimulatedNodes extends SimulatedCluster {
   }
 
   /** Like the real scheduler, it does not mention a volume while the nodes are full. */
-  #place({ metadata: { name, deletionTimestamp }, spec, status }: Pod): void {
+  #place(pod: Pod): void {
+    const { metadata, spec, status } = pod;
+    const { name, deletionTimestamp } = metadata;
     if (deletionTimestamp !== undefined) return;
-    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) ? [] : pod.spec.nodeName));
-    const suitable = this.#nodes.list().filter((node) => capacityFor(spec, node) > 0);
-    const free = suitable.find(({ metadata }) => !used.includes(metadata.name));
+    const tenants = this.#site.jobs.flatMap((job) => job.pods.list()).filter((each) => !hasEnded(each));
+    const blockers = tenants.filter((each) => each.spec.containers[0]?.resources?.limits?.[gpu] || repels(each, pod));
+    const used = blockers.map((each) => each.spec.nodeName);
+    const suitable = this.#site.nodes.list().filter((node) => capacityFor(spec, node) > 0);
+    const candidates = suitable.filter((node) => !used.includes(node.metadata.name));
+    const [free] = candidates.sort((a, b) => scoreOf(pod, b) - scoreOf(pod, a));
     if (free !== undefined) {
       spec.nodeName = free.metadata.name;
       return this.schedule(name);
     }
-    const isTainted = this.#nodes.list().some((node) => node.spec?.taints?.length);
+    const isTainted = this.#site.nodes.list().some((node) => node.spec?.taints?.length);
     const message = `${isTainted ? '1 node(s) had untolerated taint(s), ' : ''}${suitable.length} Insufficient ${gpu}.`;
     if (status?.conditions?.[0]?.message !== message) this.schedule(name, { reason: 'Unschedulable', message });
   }
@@ -165,15 +274,32 @@ export class SimulatedNodes extends SimulatedCluster {
   #runKubelet(pod: Pod): void {
     const { name, deletionTimestamp } = pod.metadata;
     const { nodeName } = pod.spec;
-    if (nodeName === undefined || this.#secondsOf(nodeName, 'off', 'deleted', 'apiCut') >= 0) return;
+    if (nodeName === undefined || this.#secondsOf(nodeName, 'off', 'deleted', 'apiCut', 'runtimeDead') >= 0) return;
     const process = this.#processes.get(name);
-    if (process?.exitCode !== undefined && !hasEnded(pod)) return this.terminate(name, process.exitCode);
+    if (process?.exitCode !== undefined && !hasEnded(pod)) {
+      const report = { class: 'dataUnavailable', reason: 'ServiceUnavailable', rank: 0, message: 'the Hub is down' };
+      const isOfHub = process.exitCode === exitCodes.dataUnavailable;
+      return this.terminate(name, process.exitCode, isOfHub ? { message: JSON.stringify(report) } : {});
+    }
     if (deletionTimestamp !== undefined) {
       if (process !== undefined && process.exitCode === undefined) process.exitCode = exitCodes.terminated;
       else if (!pod.metadata.finalizers?.length) this.remove(name);
       return;
     }
     if (hasEnded(pod)) return;
+    if (this.#secondsOf(nodeName, 'diskFull') >= seconds.untilDiskPressure) {
+      if (process !== undefined) process.exitCode = 137;
+      const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet' }];
+      const eviction = { message: 'The node was low on resource: ephemeral-storage.', conditions };
+      const rejection = { message: 'Pod was rejected: The node had condition: [DiskPressure]. ' };
+      return this.change(name, { phase: 'Failed', reason: 'Evicted', ...(process ? eviction : rejection) });
+    }
+    const cannotPull = this.outages.has('Registry') || this.#secondsOf(nodeName, 'noRegistry', 'diskFull') >= 0;
+    if (cannotPull && (this.#pulled.get(name) ?? 0) < this.pullSeconds) {
+      const failed = [{ name: 'worker', state: { waiting: { reason: 'ErrImagePull', message: 'i/o timeout' } } }];
+      if (!isDeepStrictEqual(pod.status?.containerStatuses, failed)) this.change(name, { containerStatuses: failed });
+      return void this.#pulled.delete(name);
+    }
     const pulledSeconds = (this.#pulled.get(name) ?? 0) + 1;
     this.#pulled.set(name, pulledSeconds);
     const waiting = { name: 'worker', ready: false, state: { waiting: { reason: 'ContainerCreating' } } };
@@ -216,18 +342,22 @@ export class SimulatedNodes extends SimulatedCluster {
     const live = this.#live();
     for (const process of live) {
       process.ageSeconds += 1;
-      const isNewRank0 = process.index === 0 && process.leader === undefined && process.lostPeer === undefined;
-      if (isNewRank0 && !this.#hasNetwork(process)) {
-        if (process.ageSeconds >= seconds.storageRetries) process.exitCode = exitCodes.storage;
-        continue;
-      }
+      const isNew = process.leader === undefined && process.lostPeer === undefined;
+      process.outage = this.#outageOf(process, isNew);
+      const isIsolated = process.config.worldSize === 1 && !this.#hasNetwork(process);
+      const isolatedSeconds = Math.min(process.ageSeconds, this.#secondsOf(process.node, 'podsCut'));
+      if (isIsolated && isolatedSeconds >= seconds.storageRetries) process.exitCode = exitCodes.storage;
+      const lacksModel = isNew && process.attempt === process.config.job.attempt && this.outages.has('DataSource');
+      if (lacksModel && process.ageSeconds >= seconds.hubRetries) process.exitCode = exitCodes.dataUnavailable;
+      if (lacksModel || (isNew && process.outage)) continue;
       for (const peer of this.#calledBy(process)) {
         if (peer.attempt >= process.attempt || !this.#areConnected(process, peer)) continue;
         const rejoined = { leader: undefined, lostPeer: undefined, isTraining: false, completeSeconds: 0 };
         Object.assign(peer, { ...rejoined, attempt: process.attempt });
       }
       const rank0 = live.find(({ index, attempt }) => index === 0 && attempt === process.attempt);
-      if (rank0 && !rank0.lostPeer && this.#areConnected(process, rank0)) process.leader ??= rank0;
+      if (rank0 && !rank0.lostPeer && (rank0 === process || rank0.leader) && this.#areConnected(process, rank0))
+        process.leader ??= rank0;
     }
     for (const [leader, members] of Map.groupBy(this.#processes.values(), (each) => each.leader))
       if (leader !== undefined)
@@ -235,6 +365,18 @@ export class SimulatedNodes extends SimulatedCluster {
           leader,
           members.filter(({ attempt }) => attempt === leader.attempt),
         );
+  }
+
+  #reachesStorage(process: Process): boolean {
+    return this.#hasNetwork(process) && !this.outages.has('Storage') && this.#secondsOf(process.node, 'noStorage') < 0;
+  }
+
+  /** Only rank 0 uses the storage, and only the workers of a new group use DNS. */
+  #outageOf(process: Process, isNew: boolean): Testimony['outage'] {
+    if (process.index === 0 && !this.#reachesStorage(process)) return { service: 'Storage', message: 'ETIMEDOUT' };
+    const usesDns =
+      isNew && process.index > 0 && !process.config.replacement && process.attempt === process.config.job.attempt;
+    return usesDns && this.outages.has('DNS') ? { service: 'DNS', message: 'EAI_AGAIN' } : undefined;
   }
 
   #runGroup(leader: Process, members: readonly Process[]): void {
@@ -284,7 +426,14 @@ export class SimulatedNodes extends SimulatedCluster {
         called.flatMap((peer) => (this.#areConnected(process, peer) === isReached ? `${peer.pod}:29600` : []));
       const unreached = addressesOf(false);
       const reachability = unreached.length > 0 ? { reached: addressesOf(true), unreached } : undefined;
-      return { pod, attempt: process.attempt, lostPeer: process.lostPeer, reachability };
+      return {
+        pod,
+        attempt: process.attempt,
+        lostPeer: process.lostPeer,
+        reachability,
+        outage: process.outage,
+        reachesStorage: this.#reachesStorage(process),
+      };
     });
     const { uid, attempt } = reportSource;
     this.poll = { uid, attempt, testimonies };
@@ -293,4 +442,26 @@ export class SimulatedNodes extends SimulatedCluster {
     const timeToFirstStep = { loading: this.startSeconds };
     this.report = { job: { uid, attempt }, step: 1, totalSteps: 100_000, engine: 'xla', timeToFirstStep };
   }
+}
+
+/** Whether the required anti-affinity of a pod keeps `other` from its node. */
+function repels({ spec }: Pod, { metadata: { labels = {} } }: Pod): boolean {
+  const terms = spec.affinity?.podAntiAffinity?.requiredDuringSchedulingIgnoredDuringExecution ?? [];
+  return terms.some(({ labelSelector }) =>
+    labelSelector?.matchExpressions?.every(({ key, operator, values = [] }) =>
+      operator === 'DoesNotExist' ? !(key in labels) : values.includes(labels[key] ?? '') === (operator === 'In'),
+    ),
+  );
+}
+
+function scoreOf({ spec }: Pod, node: Node): number {
+  const terms = spec.affinity?.nodeAffinity?.preferredDuringSchedulingIgnoredDuringExecution ?? [];
+  const isMet = ({ preference }: (typeof terms)[number]) => {
+    const required = { nodeSelectorTerms: [preference] };
+    return selectsNode(
+      { affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } } },
+      node,
+    );
+  };
+  return terms.filter(isMet).length;
 }

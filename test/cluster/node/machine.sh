@@ -15,6 +15,7 @@ mkdir /run/cni
 sed "s|10.244.0.0/24|$3|" /mnt/conf/pods.conflist >/run/cni/pods.conflist
 sed 's|conf_dir = .*|conf_dir = "/run/cni"|' /mnt/conf/containerd.toml >/run/containerd.toml
 containerd --config /run/containerd.toml --log-level warn >>/var/log/containerd.log 2>&1 &
+echo $! >/run/containerd.pid
 until [ -S /run/containerd/containerd.sock ]; do sleep 0.1; done
 [ -e /var/lib/kubelet ] || ctr --namespace k8s.io images import /mnt/bin/pause.tar
 

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isOfStartup, labels, telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '@hayate/operator/kube/core.ts';
+import { controllerOf, type KubeObject } from '@hayate/operator/kube/object.ts';
 import { attemptOf, indexOf } from '@hayate/operator/trainingjob/restart.ts';
 import { client, kubectl } from '../kubernetes.ts';
 import { configMapName, type Site } from './site.ts';
@@ -15,6 +16,7 @@ export interface JobOptions {
   minReplicas?: number;
   module: 'small.ts' | 'experts.ts';
   steps: number;
+  imagePullPolicy?: 'Always';
   parameters: object;
   /** More fields of the job's spec and of its pods' spec. */
   spec?: object;
@@ -36,6 +38,7 @@ function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }
   const { pool, device = 'example.com/device', replicas, minReplicas, module, steps, parameters } = options;
   const worker = {
     name: 'worker',
+    imagePullPolicy: options.imagePullPolicy,
     envFrom: [{ secretRef: { name: secretName } }],
     env: [
       // XLA's rounding depends on its number of threads.
@@ -65,6 +68,8 @@ export class WatchedJob implements AsyncDisposable {
   readonly history: string[] = [];
   /** The reason and message of every condition and event so far. */
   readonly messages = new Set<string>();
+  /** What the job has waited for, and each status in which it neither trained nor said so. */
+  readonly waits = new Set<string>();
   /** The last step that rank 0 has reported. */
   step = 0;
   /** Whether a node has begun to pull the image. */
@@ -76,6 +81,8 @@ export class WatchedJob implements AsyncDisposable {
   /** When the last pod that each attempt created was bound. */
   readonly #boundMs = new Map<number, number>();
   readonly #boundPods = new Set<string>();
+  /** A deleted job of the same name may have left pods. */
+  #uid: string | undefined;
   #hasCheckpoint = false;
   #isClosed = false;
 
@@ -87,7 +94,7 @@ export class WatchedJob implements AsyncDisposable {
   static async submit(site: Site, name: string, options: JobOptions): Promise<WatchedJob> {
     const job = new WatchedJob(site, name);
     job.#watch();
-    await client.create(resource, manifestOf(name, options, site));
+    job.#uid = (await client.create<KubeObject>(resource, manifestOf(name, options, site))).metadata.uid;
     void job.#pollSteps();
     return job;
   }
@@ -150,8 +157,13 @@ export class WatchedJob implements AsyncDisposable {
     await kubectl('delete', 'trainingjob', this.name, '--wait=false', '--ignore-not-found');
   }
 
-  #isWorker({ metadata }: Pod): boolean {
-    return metadata.name.startsWith(`${this.name}-w`) && metadata.labels?.[labels.job] === this.name;
+  #isWorker(pod: Pod): boolean {
+    const { metadata } = pod;
+    return (
+      metadata.name.startsWith(`${this.name}-w`) &&
+      metadata.labels?.[labels.job] === this.name &&
+      controllerOf(pod)?.uid === this.#uid
+    );
   }
 
   #watch(): void {
@@ -165,6 +177,10 @@ export class WatchedJob implements AsyncDisposable {
       const current = `${status.phase} ${status.workers?.summary}, attempt ${status.attempt}`;
       if (current !== summary && status.phase) this.note(`${current}, step ${status.progress?.step ?? 0}`);
       summary = current;
+      const { phase, waiting } = status;
+      const isActive = phase !== undefined && !['Running', 'Succeeded', 'Failed'].includes(phase);
+      if (isActive && !metadata.deletionTimestamp) this.waits.add(waiting?.for ?? 'unnamed');
+      if (waiting) say(`waiting for ${waiting.for}: ${waiting.message}`);
       for (const { reason, message } of status.conditions ?? []) say(`${reason}: ${message}`);
     });
     this.#site.events.onChange(({ object: { involvedObject, reason, message } }) => {

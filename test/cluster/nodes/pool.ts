@@ -32,7 +32,16 @@ export class Pool implements AsyncDisposable {
   powerOn = (node: string) => nodes('on', node);
   cut = (node: string, cut: Cut) => this.#disturb('cut', node, cut);
   heal = (node: string) => nodes('heal', node);
+  crashRuntime = (node: string) => this.#disturb('crash', node);
   exec = (node: string, ...command: string[]) => nodes('exec', node, ...command);
+
+  /** Cuts nodes off from the service on a port, until the result is disposed. On all nodes, that is an outage. */
+  async block(port: number, names = this.nodes): Promise<AsyncDisposable> {
+    const filter = async (command: string) =>
+      void (await Promise.all(names.map((name) => nodes(command, name, String(port)))));
+    await filter('block');
+    return { [Symbol.asyncDispose]: () => filter('unblock') };
+  }
 
   /** Signals a pod's first container behind the back of its kubelet, like the OOM killer or a shutdown. */
   signal({ spec, status }: Pod, signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {

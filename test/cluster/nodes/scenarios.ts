@@ -11,14 +11,14 @@ import type { Scenario, Trial } from './trial.ts';
 const withSpareSeconds = 60;
 const elasticSeconds = 75;
 
-const sizesOf = ({ status }: WatchedJob) => (status.elastic?.resizes ?? []).map(({ to }) => to).reverse();
+export const sizesOf = ({ status }: WatchedJob) => (status.elastic?.resizes ?? []).map(({ to }) => to).reverse();
 
-function assertSaid(job: WatchedJob, pattern: string): void {
+export function assertSaid(job: WatchedJob, pattern: string): void {
   assert.notDeepEqual(job.said(new RegExp(pattern)), [], `nothing matches ${pattern}`);
 }
 
 /** A lost node is named in an event, and is no failure of the job. */
-function assertExcused(job: WatchedJob, ...nodes: string[]): void {
+export function assertExcused(job: WatchedJob, ...nodes: string[]): void {
   for (const node of nodes) assertSaid(job, `^event .*node ${node}\\b`);
   assert.equal(job.status.restarts?.counted ?? 0, 0);
 }

@@ -38,5 +38,10 @@ export async function openSite(secretName = `s3-${process.pid}`) {
     await view.waitForSync();
   }
   const opened = stack.move();
-  return { ...views, secretName, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };
+  const ports = {
+    DNS: 53,
+    Storage: Number(new URL(s3.config.endpoint).port),
+    Registry: Number(new URL(`http://${process.env['HAYATE_TEST_REGISTRY']}`).port),
+  };
+  return { ...views, ports, secretName, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };
 }

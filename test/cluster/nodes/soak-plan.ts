@@ -1,11 +1,23 @@
 import { generator } from '@hayate/worker/engine/random.ts';
 
 export const soakNodes = 4;
-export const faultKinds = ['powerOff', 'reboot', 'shutdown', 'kill', 'cutAll', 'cutApi', 'cutPods'] as const;
+export const faultKinds = [
+  'powerOff',
+  'reboot',
+  'shutdown',
+  'kill',
+  'cutAll',
+  'cutApi',
+  'cutPods',
+  'runtime',
+  'storageOutage',
+  'dnsOutage',
+] as const;
 export type FaultKind = (typeof faultKinds)[number];
 
 export interface Fault {
   kind: FaultKind;
+  /** An outage hits all nodes, and kills the workers of this one. */
   node: number;
   startSeconds: number;
   /** Until the node is booted or healed. */
@@ -20,6 +32,9 @@ const durationSeconds: Record<FaultKind, readonly [min: number, max: number]> = 
   cutAll: [10, 90],
   cutApi: [30, 120],
   cutPods: [10, 90],
+  runtime: [60, 120],
+  storageOutage: [130, 180],
+  dnsOutage: [30, 90],
 };
 
 /**
@@ -40,6 +55,6 @@ export function planFaults(seed: number, totalSeconds: number): Fault[] {
       faults.some((fault) => fault.node === node && fault.startSeconds + fault.seconds >= startSeconds);
     const free = Array.from({ length: soakNodes }, (_, node) => node).filter((node) => !isBusy(node));
     faults.push({ kind, node: free[between(0, free.length - 1)]!, startSeconds, seconds });
-    startSeconds += faults.length % 2 === 0 ? between(5, 60) : between(150, 270);
+    startSeconds += faults.length % 2 === 0 ? between(5, 60) : between(130, 190);
   }
 }

@@ -53,7 +53,7 @@ export async function soak(
   const injectOn = async (node: number, startMs = performance.now()) => {
     for (const fault of faults.filter((each) => each.node === node)) {
       await sleep(Math.max(0, startMs + 1000 * fault.startSeconds - performance.now()));
-      await inject(pool, jobs, fault);
+      await inject(site, pool, jobs, fault);
     }
   };
   const stepsAtEnd = sleep(totalMs).then(() => jobs.map(({ step }) => step));
@@ -87,10 +87,12 @@ async function assertResult(job: WatchedJob, { progress: expected }: TrainingJob
   assert.equal(progress?.sharding, 'Full');
   if (elastic === undefined) assert.equal(progress.weightsDigest, expected?.weightsDigest ?? 'a digest');
   else assertClose(progress.loss, expected?.loss, 1e-4);
+  assert.ok(!job.waits.has('unnamed'));
   assert.deepEqual(job.said(/data has changed|add a toleration/), []);
 }
 
-async function inject(pool: Pool, jobs: readonly WatchedJob[], { kind, node: index, seconds }: Fault): Promise<void> {
+async function inject(site: Site, pool: Pool, jobs: readonly WatchedJob[], fault: Fault): Promise<void> {
+  const { kind, node: index, seconds } = fault;
   const node = pool.nodes[index]!;
   const note = (text: string) => jobs.forEach((job) => job.note(text));
   const signalWorkers = async (signal: 'SIGKILL' | 'SIGTERM') => {
@@ -114,6 +116,17 @@ async function inject(pool: Pool, jobs: readonly WatchedJob[], { kind, node: ind
       await signalWorkers('SIGTERM');
       await sleep(1000 * noticeSeconds);
       return await powerCycle(seconds - noticeSeconds);
+    case 'runtime':
+      await pool.crashRuntime(node);
+      await sleep(1000 * seconds);
+      return await powerCycle(0);
+    case 'storageOutage':
+    case 'dnsOutage': {
+      await using _outage = await pool.block(kind === 'dnsOutage' ? site.ports.DNS : site.ports.Storage);
+      // A job that trains does not use DNS, and needs the storage only for its next checkpoint.
+      await signalWorkers('SIGKILL');
+      return await sleep(1000 * seconds);
+    }
     case 'cutAll':
     case 'cutApi':
     case 'cutPods':

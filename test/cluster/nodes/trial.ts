@@ -34,13 +34,17 @@ export async function runUndisturbed(site: Site, name: string, options: JobOptio
 export class Trial {
   readonly pool: Pool;
   job: WatchedJob | undefined;
+  /** A second job on the same nodes. */
+  rival: WatchedJob | undefined;
   recovery: Recovery | undefined;
+  readonly ports: Site['ports'];
   readonly #site: Site;
   readonly #undisturbed: (replicas: number) => Promise<TrainingJobStatus>;
 
   constructor(site: Site, name: string, undisturbed: (replicas: number) => Promise<TrainingJobStatus>) {
     this.pool = new Pool(name);
     this.#site = site;
+    this.ports = site.ports;
     this.#undisturbed = undisturbed;
   }
 
@@ -53,6 +57,17 @@ export class Trial {
       ...options,
     });
     return this.job;
+  }
+
+  async submitRival(options: Parameters<Trial['submit']>[0]): Promise<WatchedJob> {
+    const { name } = this.pool;
+    this.rival = await WatchedJob.submit(this.#site, `rival-${name}`, {
+      ...program,
+      pool: name,
+      parameters: { batchMs },
+      ...options,
+    });
+    return this.rival;
   }
 
   /** Adds nodes, and lets a job train on them up to its first checkpoint. */
@@ -74,8 +89,8 @@ export class Trial {
   }
 
   /** The job must end with the weights of an undisturbed one, or with its loss within rounding if it was resized. */
-  async finish(): Promise<TrainingJobStatus> {
-    const status = await this.job!.untilSucceeded();
+  async finish(job = this.job!): Promise<TrainingJobStatus> {
+    const status = await job.untilSucceeded();
     const isResized = status.elastic !== undefined;
     const expected = await this.#undisturbed(isResized ? 2 : status.workers!.desired);
     if (isResized) assertClose(status.progress?.loss, expected.progress?.loss, 1e-4);
@@ -87,7 +102,8 @@ export class Trial {
       'add a toleration',
       ...healthy.map((node) => `${node} should have`),
     ];
-    assert.deepEqual(this.job!.said(new RegExp(untrue.join('|'))), []);
+    assert.deepEqual(job.said(new RegExp(untrue.join('|'))), []);
+    assert.ok(!job.waits.has('unnamed'));
     return status;
   }
 }
@@ -117,8 +133,10 @@ export async function runScenarios(
         () => ({}),
         (error: Error) => ({ error: error.stack ?? error.message }),
       );
-      onOutcome({ name, recovery: trial.recovery, history: trial.job?.history ?? [], ...failure });
-      await trial.job?.[Symbol.asyncDispose]();
+      const jobs = [trial.job, trial.rival].filter((job) => job !== undefined);
+      const history = jobs.flatMap((job) => [`job ${job.name}:`, ...job.history]);
+      onOutcome({ name, recovery: trial.recovery, history, ...failure });
+      for (const job of jobs) await job[Symbol.asyncDispose]();
       await trial.pool[Symbol.asyncDispose]();
     }
   };

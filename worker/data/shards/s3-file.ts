@@ -41,7 +41,8 @@ export class S3File {
 
   readonly #fail = (cause: unknown): never => {
     const message = `cannot read ${this.name}: ${typeof cause === 'string' ? cause : textOf(cause)}`;
-    if (cause instanceof S3Error && cause.isTransient) throw new DataUnavailableError(message, { cause });
+    if (cause instanceof S3Error && cause.isTransient)
+      throw new DataUnavailableError(message, { cause, isOutage: true });
     // A restart picks up rotated credentials.
     throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'badBatch', message, { cause });
   };

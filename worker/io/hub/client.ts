@@ -8,6 +8,7 @@ import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { nameOf, readAtMost } from '../http.ts';
 import { parseBoundedJson } from '../json.ts';
+import { RequestError, settingsAdvice } from '../network.ts';
 import { HttpFile, HttpStatusError, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
 import { enforceDeadline } from '../storage/retry.ts';
 import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
@@ -214,7 +215,10 @@ export class HubClient {
       const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
       const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
       const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
-      throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause });
+      // These persist until the user changes a setting.
+      const isMisconfigured = this.#isOffline || status === 200 || status === 407 || cause instanceof RequestError;
+      const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
+      throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
     }
     if (waitMs > 0) {
       // A model is also opened outside of `data`, and the console reaches the terminal from every thread.

@@ -34,7 +34,7 @@ export class S3Requests {
 
   /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
   async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
-    const { timeoutMs, onRetry } = this.#options;
+    const { timeoutMs, onRetry, outlastsOutage, onOutcome } = this.#options;
     const timed: RequestAttempt['timed'] = (step) => enforceDeadline(step, timeoutMs);
     const attempt = async () => {
       this.#client ??= createClient(this.#config);
@@ -45,13 +45,16 @@ export class S3Requests {
         const failure = new S3Error(error, this.#hadCredentials);
         // A client never reads a credentials file again, although a sidecar or the kubelet may have renewed it.
         if (failure.mayHaveExpired) this.#client = undefined;
+        onOutcome?.(failure.isTransient ? `${location} is unavailable (${failure.message})` : undefined);
         throw failure;
       });
+      onOutcome?.(undefined);
       this.#hadCredentials = true;
       return result;
     };
     return await withRetries(attempt, {
-      shouldRetry: (error, _, elapsedMs) => (error as S3Error).isTransient && elapsedMs < timeoutMs(),
+      shouldRetry: (error, _, elapsedMs) =>
+        (error as S3Error).isTransient && (elapsedMs < timeoutMs() || outlastsOutage?.() === true),
       onFirstRetry: ({ message }) => onRetry?.(`${location} is unavailable (${message}); retrying`),
     });
   }

@@ -50,6 +50,10 @@ export interface StorageOptions {
   timeoutMs: () => number;
   /** Called before the first retry of an operation. */
   onRetry?: (message: string) => void;
+  /** Whether S3 requests are retried beyond `timeoutMs`, while their errors are transient. */
+  outlastsOutage?: () => boolean;
+  /** Called after each S3 request with its error if that is transient, and otherwise with undefined. */
+  onOutcome?: (problem: string | undefined) => void;
 }
 
 export function chunksOf(content: Content): Iterable<Uint8Array> | AsyncIterable<Uint8Array> {

@@ -58,11 +58,12 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
           clock,
           ...handlers,
         });
-  const resolve = resolver(environment.hostsFile);
+  const resolve = resolver(environment.hostsFile, (problem) => context.outages?.record('DNS', problem));
   let rank0: Address | undefined;
   const reach = async (signal: AbortSignal): Promise<OpenLink> => {
     if (coordinator !== undefined) return (owner) => localLink(coordinator, owner);
     rank0 = await findRank0(context, retained, resolve, signal);
+    context.outages?.record('DNS', undefined);
     const address = formatAddress(rank0);
     return (owner) => grpcLink(address, credentials, owner);
   };

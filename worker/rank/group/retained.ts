@@ -18,6 +18,8 @@ export interface Retained {
   /** Serialized executables with their checksums, by cache key. */
   executables: Map<string, Uint8Array>;
   snapshots: SnapshotHolder | undefined;
+  /** Writes the snapshot as a checkpoint. Each attempt that trains sets it anew. */
+  saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
   /** The state buffer, unless an aborted rendezvous may still write to it. */
   buffer?: TrainingState | undefined;
 }

@@ -32,6 +32,11 @@ export class SnapshotHolder {
     return this.#buffer?.tensors.flatMap(({ data }) => byteChunks(data)) ?? [];
   }
 
+  /** The snapshot without its frozen weights, under the conditions of {@link offer}. */
+  async read(): Promise<(StateMetadata & Pick<SnapshotBuffer, 'tensors'>) | undefined> {
+    return (await this.offer()) === undefined ? undefined : { ...this.#metadata!, tensors: this.#buffer!.tensors };
+  }
+
   /** The encoded metadata of the snapshot, if it is complete, committed and finite. Call only between attempts. */
   async offer(): Promise<string | undefined> {
     const buffer = this.#buffer;

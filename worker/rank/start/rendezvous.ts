@@ -39,7 +39,7 @@ import { identifyBaseFiles, loadBaseModel, readsBaseInEachPod } from '../state/b
 import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
-import type { Saver } from '../state/saver.ts';
+import type { FrozenWeights, Saver } from '../state/saver.ts';
 import { openShardGroup, type Probed, type ShardGroup } from '../state/shard-group.ts';
 import { TransferCounter } from '../state/transfer-counter.ts';
 import { WorkerError } from '../termination.ts';
@@ -55,6 +55,7 @@ export interface RendezvousResult {
   state: TrainingState;
   /** Set on rank 0, and on all ranks if the state is sharded. Not if the job only evaluates. */
   saver: Saver | undefined;
+  frozen: FrozenWeights;
   shards: ShardGroup | undefined;
   /** Whether an earlier attempt already finished training. */
   isFinished: boolean;
@@ -173,7 +174,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   const stateDigest = isEmpty ? '' : await replicaDigest(local);
   saver?.markUnusable(unusable);
   saver?.setIdentity(identityAt(local));
-  saver?.setModel(built.model, { tensors: local.frozen ?? [], referenced, stored: restored.storedFrozen });
+  const frozen = { tensors: local.frozen ?? [], referenced, stored: restored.storedFrozen };
+  saver?.setModel(built.model, frozen);
   if (config.rank === 0 && local.step < steps(local)) await saver?.checkFreeSpace(local);
   if (otherJob !== undefined && local.earlyStopping !== undefined) await saver?.inheritBest(otherJob, onDownload);
   if (savesNow) saver?.save(local, history && { ...history, warnings });
@@ -202,6 +204,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     constants,
     allReduce,
     saver,
+    frozen,
     shards,
     isFinished: start.finished,
     identity: identityAt(state),

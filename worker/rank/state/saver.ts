@@ -56,7 +56,7 @@ interface Writing extends WriteOptions {
   writers: ShardWriters | undefined;
 }
 
-interface FrozenWeights {
+export interface FrozenWeights {
   tensors: readonly StateTensor[];
   /** The others, which stay in the files of the base model. */
   referenced?: readonly TensorSpec[];

@@ -16,7 +16,7 @@ export interface TelemetryOptions {
   healthy?: () => Promise<boolean>;
   /** Whether training has started. */
   ready: () => boolean | Promise<boolean>;
-  /** Rank 0 serves /status. Other ranks do so only while they wait for a lost or unreachable peer. */
+  /** Rank 0 serves /status. Other ranks do so only while they wait for a peer or a service, or are polled. */
   status: () => WorkerReport | undefined | Promise<WorkerReport | undefined>;
 }
 

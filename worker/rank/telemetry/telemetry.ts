@@ -33,6 +33,7 @@ import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
+import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
@@ -45,7 +46,7 @@ import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
-import { gracePeriodMs, jobStorage } from '../state/job-storage.ts';
+import { gracePeriodMs, jobStorage, reachesStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
@@ -180,12 +181,18 @@ export class Telemetry {
   }
 
   #status(): WorkerReport | undefined {
-    if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), lostPeer: this.#lostPeer };
+    const { config, outages } = this.#context;
+    const { directory } = config.checkpoint;
+    // The operator always polls rank 0, but other ranks only while something is amiss.
+    const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
+    const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
+    if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
     const remaining = remainingSeconds(this.#run, this.#context.clock());
     const reachability = this.#ready ? undefined : this.#unreached?.reachability;
     const report = {
       ...workerReport(this.#run),
       ...(reachability && { reachability }),
+      ...services,
       ...(remaining !== undefined && { remainingSeconds: remaining }),
       ...this.#compilation.status,
       ...(!this.#ready && this.#coordinator && { startup: this.#coordinator.startup }),
@@ -194,8 +201,8 @@ export class Telemetry {
       ...(this.#saving && { saving: this.#saving }),
       ...(this.#download && { [this.#download.kind === 'export' ? 'export' : 'download']: this.#download }),
     };
-    if (reachability !== undefined) return report;
-    const knowsLength = report.totalSteps > 0 || onlyEvaluates(this.#context.config);
+    if (reachability !== undefined || Object.keys(services).length > 0) return report;
+    const knowsLength = report.totalSteps > 0 || onlyEvaluates(config);
     return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }
 
@@ -312,6 +319,7 @@ export class Telemetry {
     this.#download = undefined;
     this.#preparation = {};
     this.#ready = true;
+    this.#context.outages?.record('DNS', undefined);
     this.#compilation.trainingStarted();
     if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
     this.#board = this.#openBoard(step);

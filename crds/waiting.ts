@@ -1,0 +1,23 @@
+import { z } from 'zod';
+
+/** Services that all workers share. Their outage says nothing about a node, and a restart does not help. */
+export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
+/** A job waits for capacity, for a shared service, for other jobs and for the user as long as it takes. */
+export const unboundedWaits = ['Node', 'Volume', 'Quota', 'Queue', ...sharedServices, 'APIServer', 'Job', 'User'] as const;
+/** Any other wait has a timeout. */
+export const boundedWaits = ['Pod', 'Workers', 'NextAttempt'] as const;
+
+/** `status.waiting` of a TrainingJob. */
+export const waiting = z
+  .object({
+    for: z.enum([...unboundedWaits, ...boundedWaits]),
+    since: z.iso.datetime(),
+    message: z.string().max(2048).describe('What Kubernetes, Kueue or a worker has reported.'),
+  })
+  .describe('What the job waits for. Set whenever the job neither trains nor has finished.');
+export type Waiting = z.output<typeof waiting>;
+
+export const isSharedService = (subject: string | undefined) => sharedServices.some((each) => each === subject);
+
+/** The reason of a worker that has exited because a remote data source, such as the Hub, did not respond. */
+export const serviceUnavailable = 'ServiceUnavailable';

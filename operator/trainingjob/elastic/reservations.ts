@@ -1,0 +1,124 @@
+/**
+ * A resize deletes all pods before it creates the new ones, and a pending pod of any other job would take their nodes
+ * in between. A reservation prevents that. It is a pod that requests nothing, is bound directly to the node, and has an
+ * anti-affinity to the pods of all other jobs. It acts as a taint, for which the operator has no permission.
+ */
+import { standbyVariable } from '@hayate/crds/elastic.ts';
+import { labels } from '@hayate/crds/worker-config.ts';
+import { hostnameLabel, type Pod } from '../../kube/core.ts';
+import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
+import { type Action, type Plan, waking } from '../decision.ts';
+import { labelsOf } from '../desired/labels.ts';
+import { lossOfPodNode } from '../failure/lost-nodes.ts';
+import type { Observed } from '../observe.ts';
+import { isActive } from '../placement/membership.ts';
+import { isAwaited } from '../removal.ts';
+import { attemptOf, indexOf, workerContainer } from '../restart.ts';
+import { scheduledMs } from '../startup.ts';
+import { isMember } from '../status/status.ts';
+
+/** Marks a pod that has a reservation. Those of other jobs admit it, since two jobs on one node may resize at once. */
+const successorLabel = 'hayate.dev/reserved';
+/** How long the new pods have to get their nodes, once the old ones are gone. */
+const handoverSeconds = 60;
+
+/** Adds the reservations to a plan that resizes the job, before it deletes any pod. */
+export function reserveNodes(observed: Observed, plan: Plan): Plan {
+  const { pods, standby, reservations, nodes, status } = observed;
+  if (!isBetweenAttempts(plan.status) || conditionOf(plan.status, 'Restarting')?.reason !== 'Resized') return plan;
+  if (plan.status.phase !== 'Restarting') return plan;
+  const existing = new Set(reservations.map(({ metadata }) => metadata.name));
+  const creations = [...pods, ...standby]
+    .filter((pod) => isActive(pod) && pod.spec.nodeName && lossOfPodNode(pod, nodes) === undefined)
+    .map((pod) => reservationFor(pod, observed.identity.name, status.attempt ?? 0))
+    .filter(({ metadata }) => !existing.has(metadata.name));
+  return { ...plan, actions: [...creations.map((pod): Action => ({ kind: 'createPod', pod })), ...plan.actions] };
+}
+
+function reservationFor(pod: Pod, job: string, attempt: number): Pod {
+  const { metadata, spec } = pod;
+  const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
+  const worker = workerContainer(pod);
+  // A ResourceQuota refuses a pod that omits a resource which it limits.
+  const zeros = (amounts = {}) =>
+    Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
+  const container = {
+    name: 'reservation',
+    image: worker?.image,
+    env: [{ name: standbyVariable, value: 'true' }],
+    resources: { requests: zeros(worker?.resources?.requests), limits: zeros(worker?.resources?.limits) },
+    securityContext: worker?.securityContext,
+  };
+  const matchExpressions = [
+    { key: labels.job, operator: 'NotIn', values: [job] },
+    { key: successorLabel, operator: 'DoesNotExist' },
+  ];
+  const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
+  // The template may have an anti-affinity to the labels that name the job.
+  const {
+    [labels.job]: _job,
+    'app.kubernetes.io/instance': _instance,
+    ...own
+  } = labelsOf({ name: job }, 'reservation');
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: {
+      name: `${metadata.name}-r${attempt}`,
+      namespace: metadata.namespace,
+      labels: {
+        ...own,
+        [labels.attempt]: String(attempt),
+        [labels.workerIndex]: metadata.labels?.[labels.workerIndex] ?? '',
+      },
+      ownerReferences: metadata.ownerReferences,
+    },
+    spec: {
+      ...{ nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext },
+      automountServiceAccountToken: false,
+      terminationGracePeriodSeconds: 0,
+      // The node becomes free even if the operator is down.
+      activeDeadlineSeconds: 3600,
+      affinity: { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [repulsion] } },
+      containers: [container],
+    },
+  } as Pod;
+}
+
+/** Lets a new worker prefer the node that is reserved for it. The workers keep their order. */
+export function onReservedNode(pod: Pod, { reservations, status }: Observed): Pod {
+  const rank = (each: Pod) => (indexOf(each) < 0 ? Number.MAX_SAFE_INTEGER : indexOf(each));
+  const own = reservations.filter((each) => attemptOf(each) === (status.attempt ?? 0) - 1);
+  const node = own.sort((a, b) => rank(a) - rank(b))[indexOf(pod)]?.spec.nodeName;
+  if (node === undefined) return pod;
+  const { nodeAffinity } = pod.spec.affinity ?? {};
+  const preferredDuringSchedulingIgnoredDuringExecution = [
+    ...(nodeAffinity?.preferredDuringSchedulingIgnoredDuringExecution ?? []),
+    { weight: 100, preference: { matchFields: [{ key: 'metadata.name', operator: 'In', values: [node] }] } },
+  ];
+  const affinity = {
+    ...pod.spec.affinity,
+    nodeAffinity: { ...nodeAffinity, preferredDuringSchedulingIgnoredDuringExecution },
+  };
+  const metadata = { ...pod.metadata, labels: { ...pod.metadata.labels, [successorLabel]: 'true' } };
+  return { ...pod, metadata, spec: { ...pod.spec, affinity } };
+}
+
+/** Deletes the reservations once all new pods have their nodes, or the job no longer resizes. */
+export function deleteStaleReservations(observed: Observed, plan: Plan): Plan {
+  const { job, pods, reservations, status } = observed;
+  if (reservations.length === 0) return plan;
+  const newest = Math.max(...reservations.map(attemptOf));
+  const size = job?.spec.workers.replicas ?? 0;
+  const placed = pods.filter((pod) => isMember(pod, status, size) && scheduledMs(pod) !== undefined);
+  const isPlaced = (status.attempt ?? 0) > newest && placed.length === size;
+  const isResizing = job !== undefined && !isPlaced && isTrue(plan.status, 'Restarting');
+  const isVacating = isResizing && pods.some((pod) => attemptOf(pod) <= newest && isAwaited(observed, job, pod, false));
+  const leftMs = isVacating ? Infinity : observed.timeLeft(`handover ${newest}`, handoverSeconds * 1000);
+  const stale = isResizing && leftMs > 0 ? reservations.filter((pod) => attemptOf(pod) < newest) : reservations;
+  const deletions = stale.map(
+    ({ metadata: { name, uid = '' } }): Action => ({ kind: 'deletePod', name, uid, graceSeconds: 0 }),
+  );
+  const amended = { ...plan, actions: [...plan.actions, ...deletions] };
+  return leftMs > 0 && leftMs < Infinity ? waking(amended, leftMs) : amended;
+}

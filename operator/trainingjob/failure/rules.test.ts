@@ -1,0 +1,268 @@
+/** The four rules of docs/design/operator-and-recovery.md, by example and as invariants under random faults. */
+import assert from 'node:assert/strict';
+import { boundedWaits, sharedServices } from '@hayate/crds/waiting.ts';
+import * as fc from 'fast-check';
+import { isReservation } from '../desired/labels.ts';
+import { type NodeFault, nodeFaults, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
+
+const fixed = { replicas: 3 };
+const elastic = { replicas: 3, minReplicas: 1 };
+const pair = { replicas: 2, minReplicas: 1 };
+const queued = { scheduling: { queueName: 'gpus' } };
+
+/** Worker i is on node ni. */
+function training(nodes: number | SimulatedNodes, workers: object, spec?: object): SimulatedNodes {
+  const cluster = new SimulatedNodes(nodes, workers, spec);
+  cluster.advance(50);
+  assert.equal(cluster.status.phase, 'Running');
+  return cluster;
+}
+
+function assertRecovers(cluster: SimulatedNodes, limitSeconds: number): void {
+  const seconds = cluster.downtimeSeconds(limitSeconds + 100);
+  assert.ok(seconds <= limitSeconds, `${seconds} s without progress: ${JSON.stringify(cluster.status)}`);
+}
+
+const sizesOf = ({ status }: SimulatedNodes) => (status.elastic?.resizes ?? []).map(({ to }) => to).reverse();
+
+describe('every wait has a name and a bound', () => {
+  it('in a start, a restart and a suspension', () => {
+    const cluster = new SimulatedNodes(3, fixed);
+    const waits: (string | undefined)[] = [];
+    const watch = (seconds: number) => {
+      for (let second = 0; second < seconds; second++) {
+        cluster.advance(1);
+        if (cluster.status.waiting?.for !== waits.at(-1)) waits.push(cluster.status.waiting?.for);
+      }
+    };
+    watch(50);
+    cluster.breakNode('n1', 'deleted');
+    watch(10);
+    const { since } = cluster.status.waiting!;
+    watch(100);
+    assert.partialDeepStrictEqual(cluster.status.waiting, { for: 'Node', since });
+    assert.match(cluster.status.waiting!.message, /Insufficient nvidia.com\/gpu; node n1 was deleted/);
+    cluster.edit({ suspend: true });
+    watch(10);
+    assert.deepEqual(waits, ['Node', 'Pod', 'Workers', undefined, 'Node', 'User']);
+  });
+
+  it('for a job that is applied again while its pod is on a dead node', () => {
+    const cluster = training(4, elastic);
+    cluster.breakNode('n1', 'off');
+    cluster.advance(15);
+    cluster.applyAgain();
+    assertRecovers(cluster, 5);
+    cluster.advance(400);
+    assert.ok(!cluster.podNames.includes('vgg-w1-a1'), 'the old pod would keep its volumes');
+  });
+
+  it('for a job that resumes from a deleted one, whose rank 0 still saves', () => {
+    const cluster = training(6, fixed, { checkpoint: { directory: 's3://models/vgg', resumeFrom: 'vgg' } });
+    cluster.breakNode('n0', 'apiCut');
+    cluster.applyAgain();
+    cluster.advance(29);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Pending', waiting: { for: 'Pod' } });
+    cluster.advance(3);
+    assert.equal(cluster.status.phase, 'Starting');
+  });
+});
+
+describe('a node that cannot run a worker', () => {
+  for (const fault of ['runtimeDead', 'diskFull', 'noRegistry'] as const) {
+    it(`is left after ${fault} as soon as one that is off, for a spare or a smaller size`, () => {
+      for (const [nodes, workers, limitSeconds] of [
+        [4, fixed, 60],
+        [3, elastic, 75],
+      ] as const) {
+        const cluster = new SimulatedNodes(nodes, workers);
+        cluster.breakNode('n1', fault);
+        assertRecovers(cluster, limitSeconds);
+        assert.deepEqual([cluster.workerNodes.includes('n1'), cluster.status.restarts?.counted], [false, 0]);
+      }
+    });
+  }
+
+  it('keeps a worker that still trains, even after its eviction', () => {
+    const cluster = training(4, elastic);
+    cluster.breakNode('n1', 'runtimeDead');
+    const { step } = cluster;
+    cluster.advance(500);
+    assert.deepEqual([cluster.step - step, cluster.status.attempt], [500, 1]);
+    assert.match(JSON.stringify(cluster.status.conditions), /node n1 is not ready \(container runtime is down\)/);
+  });
+
+  it('is left by a replacement that cannot pull the image, and the survivors stay', () => {
+    const cluster = training(4, fixed);
+    cluster.breakNode('n1', 'noRegistry');
+    cluster.kill('n1');
+    assertRecovers(cluster, 60);
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
+  });
+
+  it('is left if only its rank 0 cannot reach the storage', () => {
+    const cluster = training(4, fixed);
+    cluster.breakNode('n0', 'noStorage');
+    cluster.advance(100);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n0'] } });
+  });
+
+  it('is not left again and again if the job fits nowhere else', () => {
+    const cluster = new SimulatedNodes(3, fixed);
+    cluster.breakNode('n1', 'noRegistry');
+    cluster.advance(600);
+    assert.ok(cluster.status.attempt! <= 3);
+    assert.match(cluster.status.waiting!.message, /ImagePullBackOff/);
+  });
+});
+
+describe('an outage of a shared service', () => {
+  for (const service of sharedServices) {
+    it(`of ${service} is named, and costs neither a node, a survivor nor a restart`, () => {
+      // Only a new group uses DNS.
+      const restartStrategy = service === 'DNS' ? 'Recreate' : 'ReplaceFailed';
+      const cluster = training(3, elastic, { failurePolicy: { restartStrategy, maxRestarts: 1 } });
+      cluster.outages.add(service);
+      cluster.kill('n0');
+      const waits = new Set<string | undefined>();
+      for (let second = 0; second < 1200; second++) {
+        cluster.advance(1);
+        waits.add(cluster.status.waiting?.for);
+      }
+      assert.ok(waits.has(service), [...waits].join());
+      cluster.outages.clear();
+      assertRecovers(cluster, 15);
+      const { avoidedNodes, restarts } = cluster.status;
+      assert.deepEqual([avoidedNodes, sizesOf(cluster), restarts?.counted], [undefined, [], 1]);
+      assert.equal(cluster.podNames.includes('vgg-w2-a1'), service !== 'DNS');
+    });
+  }
+});
+
+describe('jobs that compete', () => {
+  for (const [title, spec] of Object.entries({ 'without Kueue': {}, 'in Kueue': queued })) {
+    it(`keep their nodes ${title}, and one of them grows onto a node that returns`, () => {
+      const first = training(4, pair, spec);
+      const jobs = [first, training(first, pair, spec)];
+      for (const node of ['n1', 'n3']) first.breakNode(node, 'off');
+      first.advance(200);
+      assert.deepEqual(
+        jobs.map((job) => job.workerNodes),
+        [['n0'], ['n2']],
+      );
+      const steps = jobs.map(({ step }) => step);
+      first.healNode('n1');
+      first.advance(600);
+      const outcomes = jobs.map(
+        (job, at) => `${sizesOf(job).join()} ${job.step - steps[at]! === 600 ? 'kept training' : 'paused'}`,
+      );
+      assert.deepEqual(outcomes.sort(), ['1 kept training', '1,2 paused']);
+      assert.ok(jobs.every((job) => job.status.phase === 'Running' && !job.pods.list().some(isReservation)));
+    });
+  }
+
+  it('do not get the nodes of a job that shrinks or grows, although their pods are pending', () => {
+    const job = training(3, elastic);
+    job.breakNode('n0', 'off');
+    job.advance(45);
+    const rival = new SimulatedNodes(job, { replicas: 1 });
+    job.advance(100);
+    assert.deepEqual([job.workerNodes, rival.workerNodes], [['n1', 'n2'], []]);
+    // The standby pod must be the first in line for the node.
+    rival.edit({ suspend: true });
+    job.advance(5);
+    rival.edit({ suspend: false });
+    job.healNode('n0');
+    job.advance(200);
+    assert.deepEqual([job.workerNodes, rival.workerNodes], [['n0', 'n1', 'n2'], []]);
+  });
+});
+
+const nodes = ['n0', 'n1', 'n2', 'n3'];
+const event = fc.record({
+  delaySeconds: fc.nat(90),
+  kind: fc.constantFrom<NodeFault | Service | 'kill' | 'heal'>(
+    ...nodeFaults,
+    ...sharedServices,
+    'kill',
+    'heal',
+    'heal',
+  ),
+  node: fc.constantFrom(...nodes),
+  restartsOperator: fc.boolean(),
+});
+type Event = typeof event extends fc.Arbitrary<infer T> ? T : never;
+
+/** The longest bound of a wait: the default of `limits.startupSeconds`, and a second for the reconcile. */
+const maxWaitMs = 901_000;
+
+/** Two jobs of two workers each. The second is elastic, and so is the first unless there are spare nodes. */
+function simulate(events: Event[], isElastic: boolean, spec: object): void {
+  const failurePolicy = { maxRestarts: 20, backoff: { maxSeconds: 20 }, ...spec };
+  const site = new SimulatedNodes(isElastic ? 4 : 7, isElastic ? pair : { replicas: 2 }, { failurePolicy });
+  const jobs = [site, new SimulatedNodes(site, pair, { failurePolicy })];
+  const broken = new Map<string, NodeFault>();
+  const everBroken = new Set<string>();
+  const beforeGrowth = new Map<SimulatedNodes, string[]>();
+  const advance = (seconds: number) => {
+    for (let second = 0; second < seconds; second++) {
+      const before = jobs.map((job) => ({ size: job.status.elastic?.replicas, nodes: job.workerNodes }));
+      site.advance(1);
+      for (const [at, job] of jobs.entries()) {
+        const { waiting, avoidedNodes, elastic: size, phase } = job.status;
+        // Rule 1. Each reconcile of a simulated cluster checks that the wait has a name.
+        if (boundedWaits.some((each) => each === waiting?.for))
+          assert.ok(job.nowMs - Date.parse(waiting!.since) <= maxWaitMs);
+        // Rule 3: only a fault of a node costs a node or a worker.
+        for (const name of avoidedNodes?.names ?? []) assert.ok(everBroken.has(name), `${name} is healthy`);
+        if (everBroken.size === 0) assert.deepEqual(sizesOf(job), []);
+        // Rule 4: a job that grows is back on its nodes when it trains again.
+        if ((size?.replicas ?? 0) > (before[at]!.size ?? Infinity)) beforeGrowth.set(job, before[at]!.nodes);
+        if (phase !== 'Running') continue;
+        for (const node of beforeGrowth.get(job) ?? [])
+          assert.ok(job.workerNodes.includes(node), `${node} was given up`);
+        beforeGrowth.delete(job);
+      }
+    }
+  };
+  for (const { delaySeconds, kind, node, restartsOperator } of events) {
+    advance(delaySeconds);
+    if (restartsOperator) for (const job of jobs) job.restartOperator();
+    const service = sharedServices.find((each) => each === kind);
+    const fault = nodeFaults.find((each) => each === kind);
+    // Another fault may free the nodes of a job that has just grown.
+    beforeGrowth.clear();
+    if (service !== undefined) site.outages.add(service);
+    else if (kind === 'kill') for (const job of jobs) job.kill(node);
+    else if (kind === 'heal')
+      for (const [name, each] of broken) if (each === 'off' && broken.delete(name)) site.healNode(name);
+    if (fault === undefined || broken.has(node) || broken.size === 2) continue;
+    broken.set(node, fault);
+    everBroken.add(node);
+    site.breakNode(node, fault);
+  }
+  advance(site.outages.size > 0 ? 400 : 0);
+  site.outages.clear();
+
+  // Rule 2: once the services are back, each job that has a healthy node for its minimum trains.
+  advance(100 + 200 * everBroken.size);
+  const steps = jobs.map(({ step }) => step);
+  advance(100);
+  for (const [at, job] of jobs.entries()) {
+    const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
+    const lacksNodes = isElastic && nodes.every((node) => broken.has(node) || taken.includes(node));
+    assert.ok(job.step > steps[at]! || lacksNodes, `no progress: ${JSON.stringify(job.status)}`);
+  }
+}
+
+describe('jobs that compete under random faults of nodes and services', () => {
+  const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
+  const property = fc.property(fc.array(event, { minLength: 1, maxLength: 4 }), fc.boolean(), strategy, simulate);
+
+  it('keep the four rules', () => fc.assert(property, { numRuns: 5, seed: 1, endOnFailure: true }));
+
+  it('keep them in 300 scenarios @long', function () {
+    this.timeout(1_800_000);
+    fc.assert(property, { numRuns: 300, endOnFailure: true });
+  });
+});

@@ -1,0 +1,58 @@
+/*
+ * Finds a node that is Ready, but cannot run its worker. An outage of the registry or the storage looks the same from
+ * that node, so the node is blamed only if a worker on another one succeeds at the same thing.
+ */
+import type { Pod } from '../../kube/core.ts';
+import { doubtedNodes } from '../failure/avoided-nodes.ts';
+import { isPullError } from '../kubernetes-messages.ts';
+import type { Observed } from '../observe.ts';
+import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
+
+/** The kubelet tries three times within this time. */
+const containerRetriesMs = 35_000;
+/** Longer than a worker's probe of the storage stays valid, so that the start or the end of an outage blames nobody. */
+const storageRetriesMs = 45_000;
+
+/** The failure that ends the attempt if nothing changes within `leftMs`. */
+export function unfitNode(
+  observed: Observed,
+  members: readonly Pod[],
+): { termination: Termination; leftMs: number } | undefined {
+  const { status, nowMs, timeLeft } = observed;
+  // A pod is on an avoided node only if the job fits nowhere else.
+  const movable = members.filter(({ spec }) => spec.nodeName && !status.avoidedNodes?.names.includes(spec.nodeName));
+  for (const pod of movable) {
+    const fault = containerFault(observed, pod, members) ?? storageFault(observed, pod, members);
+    if (fault === undefined) continue;
+    const termination = podTermination(pod, fault.class, fault.reason, fault.message, nowMs);
+    return { termination, leftMs: timeLeft(`unfit ${pod.metadata.name}`, fault.afterMs) };
+  }
+  return undefined;
+}
+
+type Fault = Pick<Termination, 'class' | 'reason' | 'message'> & { afterMs: number };
+
+const areApart = (a: Pod, b: Pod) => a.spec.nodeName !== b.spec.nodeName;
+
+function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
+  const stuck = stuckContainer(pod);
+  // A Secret or ConfigMap is missing on every node.
+  if (stuck === undefined || stuck.reason === 'CreateContainerConfigError') return undefined;
+  const { reason, message } = stuck;
+  const others = members.filter((other) => areApart(pod, other) && hasRun(other));
+  const fault = { reason, message, afterMs: containerRetriesMs };
+  // A survivor has pulled its image earlier, so it says nothing about the registry.
+  const witness = others.find((other) => !isPullError(reason) || attemptOf(other) === attemptOf(pod));
+  if (witness) return { ...fault, class: 'nodeUnfit', message: `${message}; it runs on node ${witness.spec.nodeName}` };
+  const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
+  return others.length === 0 || hasTriedElsewhere ? undefined : { ...fault, class: 'imageUnavailable' };
+}
+
+function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
+  const testimonyOf = ({ metadata }: Pod) => testimonies.find((each) => each.pod === metadata.name);
+  const { outage, reachesStorage } = testimonyOf(pod) ?? {};
+  if (outage?.service !== 'Storage' || reachesStorage !== false) return undefined;
+  const witness = members.find((other) => areApart(pod, other) && testimonyOf(other)?.reachesStorage);
+  const message = `${outage.message}; node ${witness?.spec.nodeName} reaches the storage`;
+  return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
+}

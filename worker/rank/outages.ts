@@ -1,0 +1,58 @@
+import type { WorkerReport } from '@hayate/crds/worker-config.ts';
+
+type Outage = NonNullable<WorkerReport['outage']>;
+
+/** Longer than one request to S3 or DNS takes to fail, so that an outage is over only if nothing retries any more. */
+const outageValidMs = 60_000;
+/** The operator asks every 5 to 15 s. */
+const pollValidMs = 60_000;
+const probeIntervalMs = 10_000;
+const probeValidMs = 25_000;
+
+/** The shared services that a rank waits for, which it reports to the operator. */
+export class Outages {
+  readonly #clock: () => number;
+  readonly #failures = new Map<Outage['service'], { message: string; atMs: number }>();
+  #polledMs = -Infinity;
+  #probeDueMs = 0;
+  #probed: { isReached: boolean; atMs: number } | undefined;
+
+  /** @param clock monotonic milliseconds */
+  constructor(clock: () => number) {
+    this.#clock = clock;
+  }
+
+  /** Records the outcome of a request. `problem` is undefined if the service has answered. */
+  record(service: Outage['service'], problem: string | undefined): void {
+    if (problem === undefined) this.#failures.delete(service);
+    else this.#failures.set(service, { message: problem.slice(0, 1024), atMs: this.#clock() });
+  }
+
+  /** Whether the operator can see what this rank reports. */
+  get isPolled(): boolean {
+    return this.#clock() - this.#polledMs < pollValidMs;
+  }
+
+  /**
+   * Answers a poll. The operator compares the probes of several nodes, to tell an outage from one broken node.
+   * @param probe resolves to whether the storage answers. It is called only if the polls continue.
+   */
+  report(probe: (() => Promise<boolean>) | undefined): Pick<WorkerReport, 'outage' | 'reachesStorage'> {
+    const nowMs = this.#clock();
+    if (!this.isPolled) this.#probeDueMs = nowMs + probeIntervalMs;
+    this.#polledMs = nowMs;
+    if (probe !== undefined && nowMs >= this.#probeDueMs) {
+      this.#probeDueMs = nowMs + probeIntervalMs;
+      void probe().then((isReached) => (this.#probed = { isReached, atMs: this.#clock() }));
+    }
+    const [service, failure] = [...this.#failures].find(([, { atMs }]) => nowMs - atMs < outageValidMs) ?? [];
+    return {
+      ...(service && failure && { outage: { service, message: failure.message } }),
+      ...(this.#probed && nowMs - this.#probed.atMs < probeValidMs && { reachesStorage: this.#probed.isReached }),
+    };
+  }
+
+  has(service: Outage['service']): boolean {
+    return this.#failures.has(service);
+  }
+}
