@@ -162,11 +162,9 @@ describe('the operator on the embedded API', () => {
     await rig.deleteJob('vgg');
     await rig.until('the job gone', () => rig.status('vgg') === undefined);
     await rig.apply(manifest('vgg'));
-    await rig.until('the old pods gone', async () => {
-      await rig.finishTerminating();
-      return rig.pods().length === 2 && rig.pods().every((pod) => pod.metadata.deletionTimestamp === undefined);
-    });
-    await rig.runAll('vgg', 'vgg-w0-a1', 'vgg-w1-a1');
+    await rig.until('new pods beside the old ones', () => rig.pods().length === 4);
+    await rig.finishTerminating();
+    await rig.runAll('vgg', 'vgg-w0-a2', 'vgg-w1-a2');
     await rig.deleteJob('vgg');
     await rig.until('no child left', async () => {
       await rig.finishTerminating();

@@ -565,7 +565,7 @@ versions:
                     format: int32
                   timeoutSeconds:
                     type: integer
-                    description: Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. Defaults to 120.
+                    description: Time for which a storage operation may make no progress before the attempt fails. S3 requests are retried meanwhile. If unset, a volume gets 120 s, and the job waits for the end of an outage of S3.
                     minimum: 1
                     maximum: 86400
                     format: int32
@@ -809,6 +809,37 @@ versions:
                 minimum: -2147483648
                 maximum: 2147483647
                 format: int32
+              waiting:
+                type: object
+                description: What the job waits for. Set whenever the job neither trains nor has finished.
+                required:
+                  - for
+                  - since
+                  - message
+                properties:
+                  for:
+                    type: string
+                    enum:
+                      - Node
+                      - Volume
+                      - Quota
+                      - Queue
+                      - DNS
+                      - Storage
+                      - Registry
+                      - DataSource
+                      - APIServer
+                      - User
+                      - Pod
+                      - Workers
+                      - NextAttempt
+                  since:
+                    type: string
+                    format: date-time
+                  message:
+                    type: string
+                    description: What Kubernetes, Kueue or a worker has reported.
+                    maxLength: 2048
               recovery:
                 type: object
                 description: Set if pods were replaced while the others kept running.

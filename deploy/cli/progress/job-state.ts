@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Resize } from '@hayate/crds/elastic.ts';
 import { type FailureClass, failureMessages, linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
+import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.ts';
 import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { LogLine } from './worker-log.ts';
@@ -232,12 +233,18 @@ export function lastRootCause(failures: readonly Failure[]): Failure | undefined
 }
 
 /**
- * Finds a failure that a local restart cannot fix: the kubelet could not start a worker, or the disk is full. The
- * operator would keep retrying, which suits a cluster but not an interactive command.
+ * Finds a failure that a local restart cannot fix: the kubelet could not start a worker, the disk is full, or a data
+ * source stays unreachable. The operator would keep retrying, which suits a cluster but not an interactive command.
  */
 export function unrecoverableFailure(state: JobState): Failure | undefined {
-  return state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
+  const outage = state.failures.find(
+    ({ reason, attempt }) => reason === serviceUnavailable && attempt > maxLocalAttempts,
+  );
+  return outage ?? state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
 }
+
+/** The default of `failurePolicy.maxRestarts`, toward which an outage does not count. */
+const maxLocalAttempts = 10;
 
 /** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
 function blockedReason({ status }: TrainingJob): string | undefined {

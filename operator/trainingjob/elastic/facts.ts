@@ -138,7 +138,9 @@ export function canGrow(status: TrainingJobStatus): boolean {
 
 /** How many workers the job may try to add. Without Kueue, each standby pod that runs has proven room for one. */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
-  const { status, pods, standby, nodes } = observed;
+  const { status, pods, standby, nodes, testimonies } = observed;
+  // The workers could not save their checkpoint.
+  if (isTrue(status, 'CheckpointOverdue') || testimonies.some(({ outage }) => outage !== undefined)) return 0;
   // The job could not return to a node that is cordoned or lost.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;

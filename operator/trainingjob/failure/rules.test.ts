@@ -161,6 +161,16 @@ describe('jobs that compete', () => {
     });
   }
 
+  it('do not grow during an outage of the storage', () => {
+    const job = training(2, pair);
+    job.breakNode('n1', 'off');
+    job.advance(200);
+    job.outages.add('Storage');
+    job.healNode('n1');
+    job.advance(400);
+    assert.deepEqual([sizesOf(job), job.status.phase], [[1], 'Running']);
+  });
+
   it('do not get the nodes of a job that shrinks or grows, although their pods are pending', () => {
     const job = training(3, elastic);
     job.breakNode('n0', 'off');
@@ -203,6 +213,7 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
   const jobs = [site, new SimulatedNodes(site, pair, { failurePolicy })];
   const broken = new Map<string, NodeFault>();
   const everBroken = new Set<string>();
+  const killedOn = new Set<string>();
   const beforeGrowth = new Map<SimulatedNodes, string[]>();
   const advance = (seconds: number) => {
     for (let second = 0; second < seconds; second++) {
@@ -214,11 +225,12 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
         if (boundedWaits.some((each) => each === waiting?.for))
           assert.ok(job.nowMs - Date.parse(waiting!.since) <= maxWaitMs);
         // Rule 3: only a fault of a node costs a node or a worker.
-        for (const name of avoidedNodes?.names ?? []) assert.ok(everBroken.has(name), `${name} is healthy`);
-        if (everBroken.size === 0) assert.deepEqual(sizesOf(job), []);
-        // Rule 4: a job that grows is back on its nodes when it trains again.
+        for (const name of avoidedNodes?.names ?? [])
+          assert.ok(everBroken.has(name) || killedOn.has(name), `${name} is healthy`);
+        if (everBroken.size + killedOn.size === 0) assert.deepEqual(sizesOf(job), []);
+        // Rule 4: a job that grows is back on its nodes once its new pods have been tried.
         if ((size?.replicas ?? 0) > (before[at]!.size ?? Infinity)) beforeGrowth.set(job, before[at]!.nodes);
-        if (phase !== 'Running') continue;
+        if (phase !== 'Running' && waiting?.for !== 'Workers') continue;
         for (const node of beforeGrowth.get(job) ?? [])
           assert.ok(job.workerNodes.includes(node), `${node} was given up`);
         beforeGrowth.delete(job);
@@ -232,6 +244,7 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
     const fault = nodeFaults.find((each) => each === kind);
     // Another fault may free the nodes of a job that has just grown.
     beforeGrowth.clear();
+    if (kind === 'kill') killedOn.add(node);
     if (service !== undefined) site.outages.add(service);
     else if (kind === 'kill') for (const job of jobs) job.kill(node);
     else if (kind === 'heal')

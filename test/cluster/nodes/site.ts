@@ -40,7 +40,7 @@ export async function openSite(secretName = `s3-${process.pid}`) {
   const opened = stack.move();
   const ports = {
     DNS: 53,
-    Storage: Number(new URL(s3.config.endpoint).port),
+    Storage: Number(new URL(s3.env['AWS_ENDPOINT_URL']!).port),
     Registry: Number(new URL(`http://${process.env['HAYATE_TEST_REGISTRY']}`).port),
   };
   return { ...views, ports, secretName, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };

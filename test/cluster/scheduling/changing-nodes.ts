@@ -4,6 +4,7 @@ import { setTimeout } from 'node:timers/promises';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { podResource } from '@hayate/operator/kube/core.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
+import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
 import { nodes } from './fixture.ts';
 import { apiVersion } from './kueue.ts';
@@ -75,6 +76,38 @@ const shrinksAndGrows =
     };
   };
 
+const oneOfTwoGrows =
+  (mode: 'unqueued' | 'queued'): Scenario =>
+  async (tenant) => {
+    await tenant.create({ nodes: 2, quota: 32 });
+    const jobs = ['old', 'young'];
+    const spec = { ...elasticJob(tenant), workers: inPool(tenant.name, { replicas: 2, minReplicas: 1 }) };
+    const summaries = () => jobs.map((job) => tenant.status(job).workers?.summary ?? '').sort();
+    const untilSizes = (expected: string) =>
+      tenant.until(
+        expected,
+        () => summaries().join() === expected && jobs.every((job) => tenant.status(job).phase === 'Running'),
+      );
+    const labels = mode === 'unqueued' ? unqueued : {};
+    // Each job starts on two nodes, and loses one.
+    await apply(...['a', 'b'].map((each) => nodes.manifest(`fake-${tenant.name}-${each}`, { pool: tenant.name })));
+    for (const job of jobs) await tenant.submit(job, 8, spec, labels);
+    await untilSizes('2/2,2/2');
+    const nodesOf = (job: string) => tenant.pods(job).flatMap((pod) => (indexOf(pod) < 0 ? [] : pod.spec.nodeName!));
+    const kept = jobs.map((job) => nodesOf(job)[0]!);
+    for (const job of jobs) await nodes.delete(nodesOf(job)[1]!);
+    await untilSizes('1/2,1/2');
+    const attempts = jobs.map((job) => tenant.status(job).attempt!);
+    return async () => {
+      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+      await untilSizes('1/2,2/2');
+      // The other job would have tried by now.
+      await setTimeout(20_000);
+      assert.deepEqual(jobs.map((job, at) => tenant.status(job).attempt! - attempts[at]!).sort(), [0, 1]);
+      for (const [at, job] of jobs.entries()) assert.ok(nodesOf(job).includes(kept[at]!));
+    };
+  };
+
 const returnsAfterReboot =
   (report: object): Scenario =>
   async (tenant) => {
@@ -95,6 +128,8 @@ export const changingNodes: Record<string, Scenario> = {
   'shrinks and grows with its nodes outside the queue': shrinksAndGrows('unqueued'),
   'shrinks and grows with its nodes, and books only its size': shrinksAndGrows('queued'),
   'shrinks and grows with the nodes of its topology': shrinksAndGrows('topology'),
+  'lets one of two jobs grow onto a new node outside the queue': oneOfTwoGrows('unqueued'),
+  'lets one of two jobs grow onto a new node in the queue': oneOfTwoGrows('queued'),
   'excuses a node that returns without its container': returnsAfterReboot({ containerStatuses: [vanished] }),
   'excuses a node that returns without its labels': returnsAfterReboot({ reason: 'NodeAffinity' }),
   'excuses a node that returns without its devices': returnsAfterReboot({ reason: 'UnexpectedAdmissionError' }),

@@ -12,7 +12,7 @@ import type { Context } from '../context.ts';
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Peers notice a broken pod network. A worker without peers has only the operator's polls to tell that from an outage.
+  // Peers notice a broken pod network. A worker without peers tells that from an outage by the operator's polls.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({
