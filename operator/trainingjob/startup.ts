@@ -19,8 +19,8 @@ export interface Member {
 
 /** State of an attempt that is not training yet. */
 export type Startup =
-  /** Check again after `leftMs`. */
-  | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number | undefined }
+  /** Check again after `leftMs`, which may be infinite. */
+  | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number }
   /** Only some workers were scheduled within the timeout. */
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
@@ -50,10 +50,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const compilation = compilationOf(observed);
   const { obstacle, recheckMs } = findObstacle(observed, members);
   const condition = startingCondition(attempt, size, obstacle?.message, compilation);
-  const waiting = (wait: Wait, leftMs = Infinity): Startup => {
-    const soonestMs = Math.min(leftMs, recheckMs);
-    return { kind: 'waiting', wait, condition, leftMs: soonestMs === Infinity ? undefined : soonestMs };
-  };
+  const waiting = (wait: Wait, leftMs = Infinity) =>
+    ({ kind: 'waiting', wait, condition, leftMs: Math.min(leftMs, recheckMs) }) as const;
 
   if (times.length < size) {
     const leftMs = times.length === 0 ? Infinity : observed.timeLeft('scheduling', seconds * 1000, Math.min(...times));

@@ -27,7 +27,7 @@ export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate
 /** Labels of all objects created for a job. */
 export function labelsOf(
   job: Pick<Job, 'name'>,
-  component: 'worker' | 'standby' | 'reservation' | 'rendezvous',
+  component: 'worker' | 'standby' | 'rendezvous',
 ): Record<string, string> {
   return {
     'app.kubernetes.io/name': 'hayate',
@@ -44,6 +44,8 @@ export function isStandby({ metadata }: Pod): boolean {
 }
 
 /** See elastic/reservations.ts. */
+export const reservationLabels = { 'app.kubernetes.io/component': 'reservation', [managedBy.label]: managedBy.value };
+
 export function isReservation({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'reservation';
 }

@@ -8,7 +8,8 @@ import { labels } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import { type Action, type Plan, waking } from '../decision.ts';
-import { labelsOf } from '../desired/labels.ts';
+import { reservationLabels } from '../desired/labels.ts';
+import { withPreference } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
@@ -22,22 +23,26 @@ const successorLabel = 'hayate.dev/reserved';
 /** How long the new pods have to get their nodes, once the old ones are gone. */
 const handoverSeconds = 60;
 
+/** The reservation that `attempt` leaves for worker `index` of the next attempt. */
+const nameOf = (job: string, index: number, attempt: number) => `${job}-r${index}-a${attempt}`;
+
 /** Adds the reservations to a plan that resizes the job, before it deletes any pod. */
 export function reserveNodes(observed: Observed, plan: Plan): Plan {
   const { pods, standby, reservations, nodes, status } = observed;
-  if (!isBetweenAttempts(plan.status) || conditionOf(plan.status, 'Restarting')?.reason !== 'Resized') return plan;
-  if (plan.status.phase !== 'Restarting') return plan;
+  const isResizing = plan.status.phase === 'Restarting' && conditionOf(plan.status, 'Restarting')?.reason === 'Resized';
+  if (!isResizing || !isBetweenAttempts(plan.status)) return plan;
   const existing = new Set(reservations.map(({ metadata }) => metadata.name));
   const creations = [...pods, ...standby]
     .filter((pod) => isActive(pod) && pod.spec.nodeName && lossOfPodNode(pod, nodes) === undefined)
-    .map((pod) => reservationFor(pod, observed.identity.name, status.attempt ?? 0))
+    .map((pod, index) => reservationFor(pod, observed.identity.name, index, status.attempt ?? 0))
     .filter(({ metadata }) => !existing.has(metadata.name));
   return { ...plan, actions: [...creations.map((pod): Action => ({ kind: 'createPod', pod })), ...plan.actions] };
 }
 
-function reservationFor(pod: Pod, job: string, attempt: number): Pod {
+function reservationFor(pod: Pod, job: string, index: number, attempt: number): Pod {
   const { metadata, spec } = pod;
   const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
+  const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
   const worker = workerContainer(pod);
   // A ResourceQuota refuses a pod that omits a resource which it limits.
   const zeros = (amounts = {}) =>
@@ -54,27 +59,18 @@ function reservationFor(pod: Pod, job: string, attempt: number): Pod {
     { key: successorLabel, operator: 'DoesNotExist' },
   ];
   const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
-  // The template may have an anti-affinity to the labels that name the job.
-  const {
-    [labels.job]: _job,
-    'app.kubernetes.io/instance': _instance,
-    ...own
-  } = labelsOf({ name: job }, 'reservation');
   return {
     apiVersion: 'v1',
     kind: 'Pod',
     metadata: {
-      name: `${metadata.name}-r${attempt}`,
+      name: nameOf(job, index, attempt),
       namespace: metadata.namespace,
-      labels: {
-        ...own,
-        [labels.attempt]: String(attempt),
-        [labels.workerIndex]: metadata.labels?.[labels.workerIndex] ?? '',
-      },
+      // The template may have an anti-affinity to the labels that name the job.
+      labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
       ownerReferences: metadata.ownerReferences,
     },
     spec: {
-      ...{ nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext },
+      ...inherited,
       automountServiceAccountToken: false,
       terminationGracePeriodSeconds: 0,
       // The node becomes free even if the operator is down.
@@ -85,23 +81,13 @@ function reservationFor(pod: Pod, job: string, attempt: number): Pod {
   } as Pod;
 }
 
-/** Lets a new worker prefer the node that is reserved for it. The workers keep their order. */
-export function onReservedNode(pod: Pod, { reservations, status }: Observed): Pod {
-  const rank = (each: Pod) => (indexOf(each) < 0 ? Number.MAX_SAFE_INTEGER : indexOf(each));
-  const own = reservations.filter((each) => attemptOf(each) === (status.attempt ?? 0) - 1);
-  const node = own.sort((a, b) => rank(a) - rank(b))[indexOf(pod)]?.spec.nodeName;
+/** Lets a new worker prefer the node that is reserved for it. */
+export function onReservedNode(pod: Pod, { identity, reservations }: Observed): Pod {
+  const name = nameOf(identity.name, indexOf(pod), attemptOf(pod) - 1);
+  const node = reservations.find(({ metadata }) => metadata.name === name)?.spec.nodeName;
   if (node === undefined) return pod;
-  const { nodeAffinity } = pod.spec.affinity ?? {};
-  const preferredDuringSchedulingIgnoredDuringExecution = [
-    ...(nodeAffinity?.preferredDuringSchedulingIgnoredDuringExecution ?? []),
-    { weight: 100, preference: { matchFields: [{ key: 'metadata.name', operator: 'In', values: [node] }] } },
-  ];
-  const affinity = {
-    ...pod.spec.affinity,
-    nodeAffinity: { ...nodeAffinity, preferredDuringSchedulingIgnoredDuringExecution },
-  };
   const metadata = { ...pod.metadata, labels: { ...pod.metadata.labels, [successorLabel]: 'true' } };
-  return { ...pod, metadata, spec: { ...pod.spec, affinity } };
+  return withPreference({ ...pod, metadata }, [{ key: 'metadata.name', operator: 'In', values: [node] }]);
 }
 
 /** Deletes the reservations once all new pods have their nodes, or the job no longer resizes. */

@@ -118,18 +118,23 @@ export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   if (avoided === undefined) return pod;
   // A field selector takes exactly one value.
   const matchFields = avoided.names.map((name) => ({ key: 'metadata.name', operator: 'NotIn', values: [name] }));
-  const nodeAffinity = { ...pod.spec.affinity?.nodeAffinity };
-  if (avoided.required) {
-    const terms = nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
-    // Terms are ORed, so each must exclude the nodes.
-    nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution = {
-      nodeSelectorTerms: terms.map((term) => ({ ...term, matchFields: [...(term.matchFields ?? []), ...matchFields] })),
-    };
-  } else {
-    nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution = [
-      ...(nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution ?? []),
-      { weight: 100, preference: { matchFields } },
-    ];
-  }
+  if (!avoided.required) return withPreference(pod, matchFields);
+  const terms = pod.spec.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;
+  // Terms are ORed, so each must exclude the nodes.
+  const nodeSelectorTerms = (terms ?? [{}]).map((term) => ({
+    ...term,
+    matchFields: [...(term.matchFields ?? []), ...matchFields],
+  }));
+  return withNodeAffinity(pod, { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } });
+}
+
+export function withPreference(pod: Pod, matchFields: { key: string; operator: string; values: string[] }[]): Pod {
+  const others = pod.spec.affinity?.nodeAffinity?.preferredDuringSchedulingIgnoredDuringExecution ?? [];
+  const terms = [...others, { weight: 100, preference: { matchFields } }];
+  return withNodeAffinity(pod, { preferredDuringSchedulingIgnoredDuringExecution: terms });
+}
+
+function withNodeAffinity(pod: Pod, fields: object): Pod {
+  const nodeAffinity = { ...pod.spec.affinity?.nodeAffinity, ...fields };
   return { ...pod, spec: { ...pod.spec, affinity: { ...pod.spec.affinity, nodeAffinity } } };
 }

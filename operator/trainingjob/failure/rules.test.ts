@@ -154,7 +154,7 @@ describe('jobs that compete', () => {
       first.healNode('n1');
       first.advance(600);
       const outcomes = jobs.map(
-        (job, at) => `${sizesOf(job).join()} ${job.step - steps[at]! === 600 ? 'kept training' : 'paused'}`,
+        (job, at) => `${sizesOf(job).join()} ${job.step === steps[at]! + 600 ? 'kept training' : 'paused'}`,
       );
       assert.deepEqual(outcomes.sort(), ['1 kept training', '1,2 paused']);
       assert.ok(jobs.every((job) => job.status.phase === 'Running' && !job.pods.list().some(isReservation)));

@@ -94,7 +94,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const startup = isRunning ? undefined : checkStartup(observed, job, members);
   if (startup?.kind === 'timedOut') return endAttempt(observed, job, startup.termination);
   if (startup?.kind === 'partiallyScheduled') return releaseNodes(observed, job, startup.message);
-  if (startup?.leftMs !== undefined) delaysMs.push(startup.leftMs);
+  if (startup && startup.leftMs < Infinity) delaysMs.push(startup.leftMs);
 
   const stale = pods.filter((pod) => !isMember(pod, status, size));
   const removal = removePods(observed, job, stale);

@@ -103,7 +103,8 @@ const oneOfTwoGrows =
       await untilSizes('1/2,2/2');
       // The other job would have tried by now.
       await setTimeout(20_000);
-      assert.deepEqual(jobs.map((job, at) => tenant.status(job).attempt! - attempts[at]!).sort(), [0, 1]);
+      const restarts = jobs.map((job, at) => tenant.status(job).attempt! - attempts[at]!);
+      assert.deepEqual(new Set(restarts), new Set([0, 1]));
       for (const [at, job] of jobs.entries()) assert.ok(nodesOf(job).includes(kept[at]!));
     };
   };
