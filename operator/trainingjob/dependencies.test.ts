@@ -40,6 +40,7 @@ describe('a job with dependsOn', () => {
     put(cluster, 'a', ['Succeeded']);
     assert.deepEqual([cluster.status.phase, messageOf(cluster)], ['Waiting', 'waiting for job b to succeed']);
     assert.equal(cluster.condition('Reconciling'), 'True DependencyPending');
+    assert.partialDeepStrictEqual(cluster.status.waiting, { for: 'Job', message: 'waiting for job b to succeed' });
     assert.deepEqual(new Set(cluster.writes), new Set(['status']));
 
     put(cluster, 'b', ['Succeeded']);
