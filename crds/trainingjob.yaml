@@ -834,6 +834,7 @@ spec:
                         - Registry
                         - DataSource
                         - APIServer
+                        - Job
                         - User
                         - Pod
                         - Workers

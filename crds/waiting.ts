@@ -3,7 +3,16 @@ import { z } from 'zod';
 /** Services that all workers share. Their outage says nothing about a node, and a restart does not help. */
 export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
 /** A job waits for capacity, for a shared service, for other jobs and for the user as long as it takes. */
-export const unboundedWaits = ['Node', 'Volume', 'Quota', 'Queue', ...sharedServices, 'APIServer', 'Job', 'User'] as const;
+export const unboundedWaits = [
+  'Node',
+  'Volume',
+  'Quota',
+  'Queue',
+  ...sharedServices,
+  'APIServer',
+  'Job',
+  'User',
+] as const;
 /** Any other wait has a timeout. */
 export const boundedWaits = ['Pod', 'Workers', 'NextAttempt'] as const;
 

@@ -829,6 +829,7 @@ versions:
                       - Registry
                       - DataSource
                       - APIServer
+                      - Job
                       - User
                       - Pod
                       - Workers

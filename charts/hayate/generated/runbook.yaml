@@ -26,8 +26,8 @@ HayateCheckpointOverdue: |-
   **Meaning.** A checkpoint has failed, or takes longer than a quarter of `checkpoint.timeoutSeconds` plus 0.6 s per
   million parameters. A restart would lose the steps since `status.checkpoint.step`.
 
-  **Mitigation.** Do not delete the pods: if the storage recovers within `checkpoint.timeoutSeconds`, no step is lost. If
-  it is only slow, raise that timeout. The log of worker 0 has the error:
+  **Mitigation.** Do not delete the pods: no step is lost if the storage recovers within `checkpoint.timeoutSeconds`, or
+  at any time for S3 if that is unset. If it is only slow, raise that timeout. The log of worker 0 has the error:
 
   - `no response`: check the volume's server and mount, or the S3 endpoint.
   - `is unavailable`: check the S3 service, and any NetworkPolicy that restricts egress.
@@ -50,6 +50,7 @@ HayateJobRestartingFrequently: |-
   - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
     the message names.
   - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
+  - `nodeUnfit`, `imageUnavailable`: the node cannot pull the image, create a container or reach S3. See the message.
   - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
   - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,
