@@ -1,7 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { describeSlowest } from '@hayate/crds/worker-config.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
+import { describeSlowest } from '@hayate/crds/worker-config.ts';
 import type { Pod, Volume } from '../kube/core.ts';
 import { type DesiredCondition, startMessage } from './conditions.ts';
 import type { Wait } from './decision.ts';
@@ -36,7 +36,7 @@ const usualDelayMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled, and again whenever rank 0 reports progress or an outage ends. A partially scheduled job releases its nodes
+ * scheduled, and again whenever any rank reports progress or an outage ends. A partially scheduled job releases its nodes
  * `startupSeconds` after its first worker was scheduled. This also breaks deadlocks with workloads that the operator
  * cannot see.
  */
@@ -66,7 +66,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, ...progressMs));
   if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
   const hasRunAll = members.every(({ pod }) => hasRun(pod));
-  const usual = hasRunAll ? 'the workers run, and have not begun to train' : 'the kubelets are starting the workers';
+  const ofWorkers = describeSlowest(observed.preparation) ?? 'the workers run, and have not begun to train';
+  const usual = hasRunAll ? ofWorkers : 'the kubelets are starting the workers';
   const message = obstacle?.message ?? `attempt ${attempt}: ${usual}`;
   return waiting({ for: hasRunAll ? 'Workers' : 'Pod', message, leftMs }, leftMs);
 }
