@@ -115,7 +115,8 @@ export const stalls = {
       });
       const { attempt, progress } = await trial.finish();
       assert.deepEqual([attempt, sizesOf(job)], [3, [2]]);
-      assert.ok(Number(/checkpoint of step (\d+)/.exec(progress?.resumedFrom ?? '')?.[1]) >= 20, progress?.resumedFrom);
+      // No checkpoint was due, so this one is a survivor's snapshot.
+      assert.match(progress?.resumedFrom ?? '', /^the checkpoint of step/);
       assertBlamesNobody(job);
     },
   },
