@@ -93,6 +93,11 @@ export function isShuttingDown(message = ''): boolean {
   return message.includes('shutting down');
 }
 
+/** Omits from the message of a node's Ready condition the age of a stuck PLEG, which changes with every update. */
+export function withoutAge(message = ''): string {
+  return message.replace(/: pleg was last seen active[^\]]*/, '');
+}
+
 export function isPullError(reason: string | undefined): boolean {
   return reason === 'ErrImagePull' || reason === 'ImagePullBackOff';
 }

@@ -104,6 +104,13 @@ describe('a lost node', () => {
     });
   });
 
+  it('is named once if it is not ready, although its kubelet keeps counting', () => {
+    const { cluster, lose } = onSpotNode(0);
+    for (const age of ['3m10s', '3m20s'])
+      lose(withReady('False', `[runtime is down, PLEG is not healthy: pleg was last seen active ${age} ago]`));
+    assert.equal(cluster.events.filter((reason) => reason === 'NodeLost').length, 1);
+  });
+
   it('does not excuse a worker that hangs on a healthy node', () => {
     const { cluster, fallSilent } = onSpotNode(0);
     fallSilent(80);

@@ -4,7 +4,7 @@ import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import type { Cache } from '../../kube/store.ts';
 import { isBetweenAttempts, isTrue } from '../conditions.ts';
 import { isStandby } from '../desired/labels.ts';
-import { hasFailedAdmission, hasVanished, isShuttingDown } from '../kubernetes-messages.ts';
+import { hasFailedAdmission, hasVanished, isShuttingDown, withoutAge } from '../kubernetes-messages.ts';
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
 import { hasAnswered, seemsToTrain, type Testimony } from './testimony.ts';
 
@@ -39,7 +39,7 @@ export function lossOfNode(
     return { reason: 'NodeShutdown', message: `node ${name} was shut down` };
   if (ready?.status === 'Unknown') return unreachable(name);
   if (ready?.status === 'False')
-    return { reason: 'NodeNotReady', message: `node ${name} is not ready (${ready.message})` };
+    return { reason: 'NodeNotReady', message: `node ${name} is not ready (${withoutAge(ready.message)})` };
   return Date.parse(ready?.lastTransitionTime ?? '') > sinceMs ? restartOf(name) : undefined;
 }
 
