@@ -24,7 +24,6 @@ export const waiting = z
     message: z.string().max(2048).describe('What Kubernetes, Kueue or a worker has reported.'),
   })
   .describe('What the job waits for. Set whenever the job neither trains nor has finished.');
-export type Waiting = z.output<typeof waiting>;
 
 export const isSharedService = (subject: string | undefined) => sharedServices.some((each) => each === subject);
 
