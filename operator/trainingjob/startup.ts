@@ -36,9 +36,9 @@ const usualDelayMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled, and again whenever any rank reports progress or an outage ends. A partially scheduled job releases its nodes
- * `startupSeconds` after its first worker was scheduled. This also breaks deadlocks with workloads that the operator
- * cannot see.
+ * scheduled, and again whenever any rank reports progress or an outage ends. A partially scheduled job releases its
+ * nodes `startupSeconds` after its first worker was scheduled. This also breaks deadlocks with workloads that the
+ * operator cannot see.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const { attempt = 0, recovery, attemptStartTime } = observed.status;
