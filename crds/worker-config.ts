@@ -268,6 +268,8 @@ export const workerReport = z.object({
   isPoorMatch: z.boolean().optional(),
   data,
   loss: z.number().optional(),
+  /** The last step whose loss all ranks have reported, which `loss` belongs to. It may be a few steps behind `step`. */
+  lossStep: z.int().optional(),
   ...validations,
   samplesPerSecond: z.number().optional(),
   tokensPerSecond: z.number().optional(),

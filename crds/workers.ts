@@ -10,6 +10,18 @@ export const reservedFields = {
     ...['job', 'attempt', 'worker-index'].map((name) => `hayate.dev/${name}`),
   ],
   variablePrefix: 'HAYATE_',
+  /** The variables with that prefix that a user may set. docs/reference/environment.md describes them. */
+  userVariables: [
+    'HAYATE_ENGINE',
+    'HAYATE_DEVICE',
+    'HAYATE_SHARE_GPU',
+    'HAYATE_LOADER_THREADS',
+    'HAYATE_XLA_PLUGIN',
+    'HAYATE_NCCL_LIBRARY',
+    'HAYATE_GPU_MEMORY_LIMIT_MIB',
+    'HAYATE_TOKEN_CACHE',
+    'HAYATE_LINK_TARGETS',
+  ],
   ports: ['control', 'metrics'],
   /** Fields of the pod and of the worker container, each with the values that a template may give it. */
   pod: { hostname: [], subdomain: [], restartPolicy: ['Never'] },
@@ -17,7 +29,7 @@ export const reservedFields = {
 } as const;
 
 const environmentVariable = z.looseObject({
-  name: z.string().min(1).max(256).describe('Name of the variable; names starting with HAYATE_ are reserved.'),
+  name: z.string().min(1).max(256).describe('Name of the variable. Names that start with HAYATE_ are reserved, except those in the reference of environment variables.'),
   value: z.string().max(32_768).optional(),
 });
 
@@ -77,17 +89,20 @@ const podTemplate = z.looseObject({
 
 type Template = z.output<typeof podTemplate>;
 
-const { labels: ownLabels, ports: ownPorts, variablePrefix } = reservedFields;
+const { labels: ownLabels, ports: ownPorts, variablePrefix, userVariables } = reservedFields;
 const [terminationLog] = reservedFields.worker.terminationMessagePath;
 const noWorker = '!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0';
 const celList = (items: readonly string[]) => `[${items.map((item) => `'${item}'`).join(', ')}]`;
 
+const isReservedVariable = (name: string) =>
+  name.startsWith(variablePrefix) && !userVariables.some((allowed) => allowed === name);
+
 /** Rejects the settings that the operator would otherwise have to replace. */
 const templateRules: Rule<Template>[] = [
   {
-    rule: `!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('${variablePrefix}')))`,
-    message: `environment variables that start with ${variablePrefix} are reserved for the operator`,
-    holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => name.startsWith(variablePrefix))),
+    rule: `!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('${variablePrefix}') || e.name in ${celList(userVariables)}))`,
+    message: `environment variables that start with ${variablePrefix} are reserved for the operator, except ${userVariables.join(', ')}`,
+    holds: ({ spec }) => !spec?.containers?.some(({ env }) => env?.some(({ name }) => isReservedVariable(name))),
   },
   {
     rule: `${noWorker} || !has(self.spec.containers[0].readinessProbe)`,

@@ -205,6 +205,7 @@ function reported(report: WorkerReport): Reported {
       step,
       totalSteps,
       ...mapDecimals(report, decimal),
+      ...(report.lossStep !== undefined && { lossStep: report.lossStep }),
       ...(report.timeToFirstStep && { timeToFirstStep: phasesOf(report.timeToFirstStep) }),
       ...(report.resumedFrom !== undefined && { resumedFrom: report.resumedFrom.slice(0, 1024) }),
       ...(validation === undefined ? {} : { validation: inDecimals(validation) }),

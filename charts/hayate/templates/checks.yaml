@@ -32,7 +32,7 @@
 {{- end }}
 {{- range $pod.containers }}
 {{- range .env }}
-{{- if hasPrefix $own.variablePrefix (.name | default "") }}{{ $reserved = append $reserved (print "the variable " .name) }}{{ end }}
+{{- if and (hasPrefix $own.variablePrefix (.name | default "")) (not (has .name $own.userVariables)) }}{{ $reserved = append $reserved (print "the variable " .name) }}{{ end }}
 {{- end }}
 {{- end }}
 {{- range $worker.ports }}

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { initialState, observeJob } from './job-state.ts';
-import { eventLines } from './view.ts';
+import { initialState, observeJob, observeReport } from './job-state.ts';
+import { eventLines, plainProgress } from './view.ts';
 
 const job = (status: TrainingJobStatus) =>
   ({ metadata: { name: 'mnist' }, spec: { workers: {}, training: {} }, status }) as TrainingJob;
 const running = observeJob(initialState(job({})), job({ phase: 'Running', attempt: 1 })).state;
+const report = { job: { uid: 'u1', attempt: 1 }, step: 1, totalSteps: 9, engine: 'wasm' };
 
 describe('observeJob', () => {
   it('counts the restart after a lost pod, although maxRestarts does not', () => {
@@ -16,6 +17,22 @@ describe('observeJob', () => {
     const waiting = { type: 'Running', status: 'False', reason: 'Waiting', message: 'node n1 was deleted' } as never;
     const { state, events } = observeJob(running, job({ phase: 'Restarting', attempt: 2, conditions: [waiting] }));
     assert.match(events.flatMap((event) => eventLines(event, state)).join(), /node n1 was deleted/);
+  });
+
+  it('reports the first step once, also of a job that has ended before any poll', () => {
+    const progress = { step: 1, totalSteps: 1, timeToFirstStep: { loading: '1.5' } };
+    const succeeded = job({ phase: 'Succeeded', attempt: 1, progress });
+    const firstSteps = (state: typeof running) =>
+      observeJob(state, succeeded).events.filter(({ event }) => event === 'firstStep');
+    assert.deepEqual(firstSteps(running), [{ event: 'firstStep', job: 'mnist', secondsByPhase: { loading: 1.5 } }]);
+    const polled = observeReport(running, 'u1', { ...report, timeToFirstStep: { loading: 1.5 } });
+    assert.deepEqual(firstSteps(polled.state), []);
+  });
+
+  it('shows a loss beside the step that it belongs to', () => {
+    const { state, events } = observeReport(running, 'u1', { ...report, step: 7, loss: 0.25, lossStep: 5 });
+    assert.match(plainProgress(state) ?? '', /step 5\/9, loss 0\.25/);
+    assert.partialDeepStrictEqual(events, [{ event: 'progress', step: 7, loss: 0.25, lossStep: 5 }]);
   });
 
   it('warns of an overdue checkpoint', () => {

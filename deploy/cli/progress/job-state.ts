@@ -62,6 +62,8 @@ export type JobEvent =
       step: number;
       totalSteps: number;
       loss?: number;
+      /** The step that `loss` belongs to. */
+      lossStep?: number;
       samplesPerSecond?: number;
       stepSeconds?: number;
       exposedCommunicationSeconds?: number;
@@ -118,6 +120,10 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
     events.push({ event: 'resize', job: state.name, from, to, message });
   if (resizes[0] !== undefined) state.lastResize = resizes[0];
+  // A short job ends before any poll of rank 0 has seen its first step.
+  const { timeToFirstStep } = status.progress ?? {};
+  if (state.phase === 'Succeeded' && timeToFirstStep && state.report?.timeToFirstStep === undefined)
+    events.push({ event: 'firstStep', job: state.name, secondsByPhase: numbersOf(timeToFirstStep) });
   // A restart can complete between two observations, in which case only the attempt number changes.
   const restartedUnseen = attempt !== before.attempt && before.attempt > 0 && state.phase === 'Running';
   if (state.phase !== before.phase || restartedUnseen) {
@@ -146,6 +152,10 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   return { state, events };
 }
+
+/** Converts the decimal strings of a job's status. */
+export const numbersOf = (decimals: Readonly<Record<string, string>>) =>
+  Object.fromEntries(Object.entries(decimals).map(([name, text]) => [name, Number(text)]));
 
 /** Updates the state from a line of rank 0's log. */
 export function observeLog(state: JobState, line: LogLine): Observation {
@@ -190,9 +200,9 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
   events.push(...newWarnings(state, report.warnings));
   if (timeToFirstStep !== undefined && before.report?.timeToFirstStep === undefined)
     events.push({ event: 'firstStep', job: state.name, secondsByPhase: timeToFirstStep });
-  const { step, totalSteps, loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;
+  const { step, totalSteps, loss, lossStep, samplesPerSecond, stepSeconds, exposedCommunicationSeconds } = report;
   if (step > (before.report?.step ?? 0)) {
-    const fields = { loss, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };
+    const fields = { loss, lossStep, samplesPerSecond, stepSeconds, exposedCommunicationSeconds };
     const known = Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
     events.push({ event: 'progress', job: state.name, step, totalSteps, ...known });
   }

@@ -57,8 +57,8 @@ function cut(line: string, columns: number): string {
  * the phase is Running, but they must not precede the line that announces it.
  */
 export function plainProgress(state: JobState): string | undefined {
-  const { step = 0, firstStepSeconds = 0, validationSeconds = 0 } = state.report ?? {};
-  const isTraining = state.phase === 'Running' && (step > 0 || firstStepSeconds + validationSeconds > 1);
+  const { step = 0, lossStep = step, firstStepSeconds = 0, validationSeconds = 0 } = state.report ?? {};
+  const isTraining = state.phase === 'Running' && (lossStep > 0 || firstStepSeconds + validationSeconds > 1);
   const text = isTraining ? fields(state).join(', ') : startupOf(state, false)?.text;
   return text && `${state.name}: ${text}`;
 }
@@ -68,12 +68,14 @@ function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
-  const parts = [`step ${report.step}/${state.totalSteps}`];
+  // The line shows a step together with its own loss, so the step waits for the mean of all ranks.
+  const step = report.lossStep ?? report.step;
+  const parts = [`step ${step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
   if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined)
-    parts.push(`epoch ${Math.max(1, Math.ceil((report.step * state.epochs) / state.totalSteps))}/${state.epochs}`);
+    parts.push(`epoch ${Math.max(1, Math.ceil((step * state.epochs) / state.totalSteps))}/${state.epochs}`);
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);
   else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);

@@ -12,6 +12,7 @@ import {
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
+import { numbersOf } from '../progress/job-state.ts';
 import { workerContainer } from '../progress/worker-log.ts';
 
 /** A worker logs its report last, but its libraries may still log a few lines after it. */
@@ -54,6 +55,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(weightsDigest !== undefined && { weightsDigest }),
     ...(validation !== undefined && { validation: inNumbers(validation) }),
     ...(best !== undefined && { best: inNumbers(best) }),
+    ...(progress.lossStep !== undefined && { lossStep: progress.lossStep }),
     ...(progress.sharding !== undefined && { sharding: progress.sharding }),
     ...(stoppedEarly !== undefined && { stoppedEarly }),
     ...(progress.timeToFirstStep && { timeToFirstStep: numbersOf(progress.timeToFirstStep) }),
@@ -70,9 +72,6 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
 function inNumbers({ step, metrics }: NonNullable<Progress['validation']>): ReportedValidation {
   return { step, metrics: numbersOf(metrics) };
 }
-
-const numbersOf = (decimals: Readonly<Record<string, string>>) =>
-  Object.fromEntries(Object.entries(decimals).map(([name, text]) => [name, Number(text)]));
 
 /** Reads the final reports of a job, sorted by rank. Skips ranks whose logs are no longer available. */
 export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReport[]> {

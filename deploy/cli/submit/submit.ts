@@ -19,6 +19,7 @@ import { isFinished, type JobState, lastRootCause } from '../progress/job-state.
 import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf } from './access.ts';
 import { contextFlags, nextSteps } from './next-steps.ts';
+import { checkPrerequisites, clusterProbes } from './prerequisites.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { clusterProblem, isImmutableFieldError } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
@@ -53,7 +54,7 @@ export async function submit(
       ...object,
       metadata: { ...object.metadata, namespace: object.metadata.namespace ?? namespace },
     }));
-    const jobs = await applyAll(client, access, submissions, configuration);
+    const jobs = await applyAll(client, access, submissions, configuration, output);
     for (const job of jobs) output.notice(submissionNotice(job, access));
     const results = await follow(client, jobs, output, terminal, signal);
     output.end(nextSteps(jobs, results, access), signal.aborted);
@@ -147,16 +148,17 @@ const manager = 'hayate';
 const configMaps = configurationResource('ConfigMap');
 
 /**
- * Applies jobs and their dependencies, idempotently. All jobs pass a server-side dry run before anything is written. A
- * program's ConfigMap is created before its job, since pods need it, and then gets the job as its owner.
+ * Applies jobs and their dependencies, idempotently. All jobs pass a server-side dry run and the check of their
+ * prerequisites before anything is written. A program's ConfigMap is created before its job, since pods need it, and then gets the job as its owner.
  * @returns the jobs as stored by the server
- * @throws CommandError if the server rejects an object
+ * @throws CommandError if the server rejects an object, or a prerequisite is missing
  */
 async function applyAll(
   client: KubeClient,
   access: ClusterAccess,
   submissions: readonly Submission[],
   configuration: readonly Configuration[],
+  output: Output,
 ): Promise<TrainingJob[]> {
   const apply = async <T extends KubeObject>(to: Resource, object: T, dryRun = false): Promise<T> => {
     const { name, namespace = '' } = object.metadata;
@@ -169,6 +171,10 @@ async function applyAll(
     }
   };
   for (const { job } of submissions) await apply(resource, job, true);
+  const jobs = submissions.map(({ job }) => job);
+  const { problems, notices } = await checkPrerequisites(jobs, configuration, clusterProbes(client));
+  for (const notice of notices) output.notice(notice);
+  if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
   for (const object of configuration) await apply(configurationResource(object.kind), object);
   const applied: TrainingJob[] = [];
   for (const { job, program } of submissions) {

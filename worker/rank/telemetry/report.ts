@@ -39,6 +39,8 @@ export interface Run {
   resumedFrom?: string | undefined;
   /** Mean over all ranks. */
   loss?: number;
+  /** See {@link WorkerReport.lossStep}. */
+  lossStep?: number;
   gradientNorm?: number;
   /** Duration and exposed communication of the most recent steps. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
@@ -266,6 +268,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.timeToFirstStep && { timeToFirstStep: run.timeToFirstStep }),
     ...(run.resumedFrom !== undefined && { resumedFrom: run.resumedFrom }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
+    ...(run.lossStep !== undefined && { lossStep: run.lossStep }),
     ...validationsOf(run),
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
     ...throughputOf(run),

@@ -301,6 +301,7 @@ export class Telemetry {
       agreed,
       totalSteps: totalSteps(this.#context.config.training, built.datasetSize, earlier.state),
       step,
+      lossStep: step,
       spans,
       validations,
       resumedFrom,
@@ -426,7 +427,7 @@ export class Telemetry {
   /** Records the global mean loss of a step. */
   recordLoss(loss: number, step: number): void {
     if (this.#pending[0]?.step === step) this.#plot(this.#pending.shift()!, Number.isNaN(loss) ? undefined : loss);
-    this.#run = { ...this.#run, loss };
+    this.#run = { ...this.#run, loss, lossStep: step };
     this.#metrics.loss(loss);
   }
 
