@@ -286,7 +286,10 @@ export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
   ...decimals,
-  lossStep: z.int().optional().describe('The step that loss belongs to. The mean of all ranks arrives a little later than the step.'),
+  lossStep: z
+    .int()
+    .optional()
+    .describe('The step that loss belongs to. The mean of all ranks arrives a little later than the step.'),
   timeToFirstStep: z
     .record(z.string(), decimal)
     .optional()

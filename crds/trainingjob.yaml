@@ -126,8 +126,8 @@ spec:
                       description: PodTemplateSpec of a worker; the first container is the worker.
                       default: {}
                       x-kubernetes-validations:
-                        - rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_')))"
-                          message: environment variables that start with HAYATE_ are reserved for the operator
+                        - rule: "!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('HAYATE_') || e.name in ['HAYATE_ENGINE', 'HAYATE_DEVICE', 'HAYATE_SHARE_GPU', 'HAYATE_LOADER_THREADS', 'HAYATE_XLA_PLUGIN', 'HAYATE_NCCL_LIBRARY', 'HAYATE_GPU_MEMORY_LIMIT_MIB', 'HAYATE_TOKEN_CACHE', 'HAYATE_LINK_TARGETS']))"
+                          message: environment variables that start with HAYATE_ are reserved for the operator, except HAYATE_ENGINE, HAYATE_DEVICE, HAYATE_SHARE_GPU, HAYATE_LOADER_THREADS, HAYATE_XLA_PLUGIN, HAYATE_NCCL_LIBRARY, HAYATE_GPU_MEMORY_LIMIT_MIB, HAYATE_TOKEN_CACHE, HAYATE_LINK_TARGETS
                         - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].readinessProbe)"
                           message: "remove the readinessProbe of the first container: it must run Hayate's worker, which is ready once it trains"
                         - rule: "!has(self.spec) || !has(self.spec.containers) || size(self.spec.containers) == 0 || !has(self.spec.containers[0].terminationMessagePath) || self.spec.containers[0].terminationMessagePath == '/dev/termination-log'"
@@ -198,7 +198,7 @@ spec:
                                       properties:
                                         name:
                                           type: string
-                                          description: Name of the variable; names starting with HAYATE_ are reserved.
+                                          description: Name of the variable. Names that start with HAYATE_ are reserved, except those in the reference of environment variables.
                                           minLength: 1
                                           maxLength: 256
                                         value:
@@ -1266,6 +1266,10 @@ spec:
                       type: string
                       description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.
                       maxLength: 32
+                    lossStep:
+                      type: integer
+                      description: The step that loss belongs to. The mean of all ranks arrives a little later than the step.
+                      format: int64
                     timeToFirstStep:
                       type: object
                       description: "Seconds from the start of rank 0's attempt to the end of its first step, by what it waited for: starting, data, planning, compiling, connecting, downloading, loading, validating and firstStep."

@@ -29,7 +29,13 @@ export const reservedFields = {
 } as const;
 
 const environmentVariable = z.looseObject({
-  name: z.string().min(1).max(256).describe('Name of the variable. Names that start with HAYATE_ are reserved, except those in the reference of environment variables.'),
+  name: z
+    .string()
+    .min(1)
+    .max(256)
+    .describe(
+      'Name of the variable. Names that start with HAYATE_ are reserved, except those in the reference of environment variables.',
+    ),
   value: z.string().max(32_768).optional(),
 });
 

@@ -147,7 +147,9 @@ export const validSamples: readonly Sample[] = [
   { what: 'a GPU limit of zero', manifest: container({ resources: { limits: { 'nvidia.com/gpu': 0 } } }) },
   {
     what: 'an environment variable',
-    manifest: container({ env: [{ name: 'A', value: 'b' }, { name: 'NOT_HAYATE_' }, { name: 'HAYATE_ENGINE', value: 'wasm' }] }),
+    manifest: container({
+      env: [{ name: 'A', value: 'b' }, { name: 'NOT_HAYATE_' }, { name: 'HAYATE_ENGINE', value: 'wasm' }],
+    }),
   },
   {
     what: 'labels and annotations',

@@ -63,6 +63,7 @@ export default defineConfig({
       { text: 'Concepts', items: pages('architecture', 'concepts/*', 'benchmarks', 'status') },
       { text: 'Reference', items: pages('reference/*') },
       { text: 'Design notes', items: pages('design/*') },
+      { text: 'Development', items: pages('development/tests', 'development/*') },
     ],
   },
 });

@@ -10,4 +10,14 @@ const { model } = await readModel(checkpoint.files[0]!, defaultStorage);
 const timeline = model.history?.timeline;
 const step = timeline?.steps.at(-1);
 if (timeline === undefined || step === undefined) throw new Error(`${checkpoint.files[0]} has no recorded step`);
-process.stdout.write(`${stepFigure(timeline, step)}\n`);
+process.stdout.write(`${withFixedColors(stepFigure(timeline, step))}\n`);
+
+/** Replaces the CSS variables with their light colors on a white background, since librsvg has no variables. */
+function withFixedColors(svg: string): string {
+  const light = svg.replace(/^@media.*\n/m, '');
+  const colors = new Map(Array.from(light.matchAll(/(--\w+):(#\w+);/g), ([, name, color]) => [name, color]));
+  return light
+    .replace(/--\w+:#\w+;/g, '')
+    .replace(/var\((--\w+)\)/g, (_, name: string) => colors.get(name)!)
+    .replace('</style>', '</style><rect width="100%" height="100%" fill="#fff"/>');
+}

@@ -88,6 +88,21 @@ export interface TimedBucket {
   cpuSeconds: number;
 }
 
+/** A period in milliseconds since the backward pass of its step began. Layer 1 is closest to the input. */
+interface Period {
+  layer: number;
+  startMs: number;
+  endMs: number;
+}
+
+/** An emulated backward pass, the all-reduce of its gradients, and the next forward pass. */
+export interface StepTimeline {
+  backward: Period[];
+  forward: Period[];
+  /** One for each bucket. A bucket that is needed earlier may interrupt another. */
+  allReduces: Period[];
+}
+
 /** Messages from a rank to the parent. Each command gets one response, which may be `failed`. */
 export type FromRank =
   | { kind: 'listening'; endpoint: Endpoint }
@@ -98,7 +113,7 @@ export type FromRank =
   /** All buckets except the first, which is a barrier. */
   | { kind: 'timed'; buckets: TimedBucket[] }
   /** `endedMs` holds each step's end time on the system-wide monotonic clock. */
-  | { kind: 'emulated'; endedMs: number[] }
+  | { kind: 'emulated'; endedMs: number[]; lastStep: StepTimeline }
   /** `uniqueId` is set if the engine all-reduces with NCCL. All ranks use rank 0's id. */
   | { kind: 'built'; built: BuiltRank; uniqueId: Uint8Array | undefined }
   | { kind: 'warm' }

@@ -172,6 +172,7 @@ describe('import rules', () => {
       'worker/engine/gpu-models.ts',
       'worker/engine/install/prepare.ts',
       'worker/format.ts',
+      'worker/inspect/bucket.ts',
       'worker/inspect/dry-run.ts',
       'worker/inspect/gpus.ts',
       'worker/inspect/model.ts',

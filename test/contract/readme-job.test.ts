@@ -2,14 +2,13 @@ import assert from 'node:assert/strict';
 import { updateSeconds } from '../../worker/compile/budget/estimate.ts';
 import { hostBytes } from '../../worker/compile/build.ts';
 import { timeOfUpdate } from '../../worker/compile/update-operations.ts';
-import { assertFitsItsPool, largeJobs, planExample } from '../gpu/examples.ts';
+import { assertFitsItsPool, largeJobs, type PublishedJob, planExample } from '../gpu/examples.ts';
 
 describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);
 
   /** Asserts that it fits the GPU, and that a pod's request for 74Gi is enough. Its time is that at 25 Gbit/s. */
-  async function plan(more: object) {
-    const job = largeJobs["README's 8B job"];
+  async function plan(more: object, job: PublishedJob = largeJobs["README's 8B job with float32 gradients"]) {
     const { planned, target } = await planExample({ ...job, parameters: { ...job.parameters, ...more } });
     assertFitsItsPool(planned, target);
     const { update, machine, memoryAccount } = planned;
@@ -26,6 +25,15 @@ describe("README's job on 32 H100 @integration", function () {
     assert.match(sharding, /^(Optimizer|Hybrid)$/);
     assert.ok(seconds > linkSeconds && seconds < 1.05 * linkSeconds, `${seconds} s`);
     assert.ok(shareOfBudget <= 0.9, String(shareOfBudget));
+  });
+
+  it('is faster on four nodes than on one', async () => {
+    const job = largeJobs["README's 8B job"];
+    const { seconds } = await plan({}, job);
+    const oneNode = { workers: { replicas: 1 }, training: { globalBatchSize: 16, gradientAccumulationSteps: 4 } };
+    const { update, machine } = (await planExample({ ...job, ...oneNode })).planned;
+    const secondsOnOneNode = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
+    assert.ok(1.5 * seconds < secondsOnOneNode, `${seconds} s against ${secondsOnOneNode} s`);
   });
 
   it('keeps its frozen weights off the network with LoRA', async () => {

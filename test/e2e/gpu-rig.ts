@@ -17,7 +17,7 @@ export const onGpus = {
   device: isDryRun ? 'cpu' : 'gpu',
   env: { ...engineEnv, ...shared, HAYATE_ENGINE: 'xla' },
 } as const;
-/** Kills per world size, and steps per run. See CONTRIBUTING.md. */
+/** Kills per world size, and steps per run. See docs/development/gpus.md. */
 export const kills = Number(env['KILLS'] ?? 1);
 export const steps = Number(env['STEPS'] ?? 20);
 export const images = { ...onGpus, program: programNamed('convolutional'), deterministic: true, steps, everySteps: 5 };

@@ -9,7 +9,7 @@ import { inject, planFaults, type Target } from './chaos-faults.ts';
 import { faultyJob, waitForReport } from './jobs.ts';
 import { configure, inNamespaces } from './namespaces.ts';
 
-/** See CONTRIBUTING.md. */
+/** See docs/development/tests.md. */
 const seed = Number(process.env['SEED'] ?? 1);
 
 /** `batchMs` limits the steps that the undisturbed run must repeat. Short timeouts make long faults affordable. */

@@ -4,7 +4,7 @@ import * as fc from 'fast-check';
 import { Stopwatch } from '../e2e/stopwatch.ts';
 import { WorkerRig } from '../e2e/worker-group.ts';
 
-/** See CONTRIBUTING.md. */
+/** See docs/development/tests.md. */
 const kills = Number(process.env['KILLS'] ?? 10);
 const seed = Number(process.env['SEED'] ?? 1);
 

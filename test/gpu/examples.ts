@@ -50,17 +50,17 @@ export interface PublishedJob extends Changes {
 
 /** The parameters of a model of which this folder has the published config. */
 const published = (model: string) => ({ model: path.join(import.meta.dirname, model), data: '/absent.jsonl' });
-const int4 = { communication: { quantization: 'Int4' } };
+const exact = { communication: { quantization: undefined } };
 const chat8b = { example: 'chat-8b', parameters: published('qwen3-8b') };
 const full30b = { example: 'chat-8b', parameters: published('qwen3-30b-a3b'), training: { globalBatchSize: 128 } };
 
 /** The jobs of which README and docs/benchmarks.md say that they fit an H100. */
 export const largeJobs = {
   "README's 8B job": chat8b,
-  "README's 8B job with Int4": { ...chat8b, ...int4 },
+  "README's 8B job with float32 gradients": { ...chat8b, ...exact },
   'Qwen3-30B-A3B with LoRA': { example: 'chat-30b-a3b', parameters: published('qwen3-30b-a3b') },
-  'Qwen3-30B-A3B in full': full30b,
-  'Qwen3-30B-A3B in full with Int4': { ...full30b, ...int4 },
+  'Qwen3-30B-A3B in full': { ...full30b, ...exact },
+  'Qwen3-30B-A3B in full with Int4': full30b,
   'GLM-4.5-Air with LoRA': { example: 'chat-30b-a3b', parameters: published('glm-4.5-air') },
 } satisfies Record<string, PublishedJob>;
 

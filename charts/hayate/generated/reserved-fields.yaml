@@ -8,6 +8,16 @@ labels:
   - hayate.dev/attempt
   - hayate.dev/worker-index
 variablePrefix: HAYATE_
+userVariables:
+  - HAYATE_ENGINE
+  - HAYATE_DEVICE
+  - HAYATE_SHARE_GPU
+  - HAYATE_LOADER_THREADS
+  - HAYATE_XLA_PLUGIN
+  - HAYATE_NCCL_LIBRARY
+  - HAYATE_GPU_MEMORY_LIMIT_MIB
+  - HAYATE_TOKEN_CACHE
+  - HAYATE_LINK_TARGETS
 ports:
   - control
   - metrics

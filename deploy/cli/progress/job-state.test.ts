@@ -20,7 +20,7 @@ describe('observeJob', () => {
   });
 
   it('reports the first step once, also of a job that has ended before any poll', () => {
-    const progress = { step: 1, totalSteps: 1, timeToFirstStep: { loading: '1.5' } };
+    const progress = { step: 1, totalSteps: 1, time: '', timeToFirstStep: { loading: '1.5' } };
     const succeeded = job({ phase: 'Succeeded', attempt: 1, progress });
     const firstSteps = (state: typeof running) =>
       observeJob(state, succeeded).events.filter(({ event }) => event === 'firstStep');

@@ -3,20 +3,21 @@ import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { type S3Server, startS3Server } from '@hayate/worker/io/storage/testing/s3-server.ts';
 import type { Configuration } from '../manifest.ts';
-import { checkPrerequisites, clusterProbes } from './prerequisites.ts';
+import { checkPrerequisites } from './prerequisites.ts';
 
 function jobWith(directory: string): TrainingJob {
   const containers = [{ name: 'worker', envFrom: [{ secretRef: { name: 's3' } }] }];
   const spec = { workers: { template: { spec: { containers } } }, checkpoint: { directory } };
-  return { metadata: { name: 'chat', namespace: 'team' }, spec } as TrainingJob;
+  return { metadata: { name: 'chat', namespace: 'team' }, spec } as unknown as TrainingJob;
 }
 
 const secret = (stringData: Record<string, string>, namespace = 'team') =>
   ({ kind: 'Secret', metadata: { name: 's3', namespace }, stringData }) as Configuration;
 
-/** The probes of a cluster that answers every request with this status. */
-const answering = (code: number, reason: string) =>
-  clusterProbes({ get: () => Promise.reject(new ApiError(code, reason, `secrets "s3": ${reason}`)) });
+/** A cluster that answers every request with this status. */
+const answering = (code: number, reason: string) => ({
+  get: () => Promise.reject(new ApiError(code, reason, `secrets "s3": ${reason}`)),
+});
 
 describe('the prerequisites of a submitted job', () => {
   it('include its Secret, in its own namespace', async () => {
@@ -31,9 +32,8 @@ describe('the prerequisites of a submitted job', () => {
   });
 
   it("do not send a key to AWS that may be for the endpoint in the cluster's job defaults", async () => {
-    const probes = { ...answering(404, 'NotFound'), list: () => assert.fail('it was sent') };
     const given = [secret({ AWS_ACCESS_KEY_ID: 'minio' })];
-    const { notices } = await checkPrerequisites([jobWith('s3://models')], given, probes);
+    const { notices } = await checkPrerequisites([jobWith('s3://models')], given, answering(404, 'NotFound'));
     assert.match(notices.join(), /does not name its endpoint/);
   });
 });

@@ -19,8 +19,8 @@ import { isFinished, type JobState, lastRootCause } from '../progress/job-state.
 import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
 import { accessOf } from './access.ts';
 import { contextFlags, nextSteps } from './next-steps.ts';
-import { checkPrerequisites, clusterProbes } from './prerequisites.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
+import { checkPrerequisites } from './prerequisites.ts';
 import { clusterProblem, isImmutableFieldError } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 
@@ -149,7 +149,8 @@ const configMaps = configurationResource('ConfigMap');
 
 /**
  * Applies jobs and their dependencies, idempotently. All jobs pass a server-side dry run and the check of their
- * prerequisites before anything is written. A program's ConfigMap is created before its job, since pods need it, and then gets the job as its owner.
+ * prerequisites before anything is written. A program's ConfigMap is created before its job, since pods need it, and
+ * then gets the job as its owner.
  * @returns the jobs as stored by the server
  * @throws CommandError if the server rejects an object, or a prerequisite is missing
  */
@@ -172,7 +173,7 @@ async function applyAll(
   };
   for (const { job } of submissions) await apply(resource, job, true);
   const jobs = submissions.map(({ job }) => job);
-  const { problems, notices } = await checkPrerequisites(jobs, configuration, clusterProbes(client));
+  const { problems, notices } = await checkPrerequisites(jobs, configuration, client);
   for (const notice of notices) output.notice(notice);
   if (problems.length > 0) throw new CommandError('BadInput', problems.join('\n'));
   for (const object of configuration) await apply(configurationResource(object.kind), object);

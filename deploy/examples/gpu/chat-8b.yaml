@@ -25,5 +25,6 @@ spec:
     precision: BFloat16
     globalBatchSize: 64
     epochs: 2
+  communication: { quantization: Int4 } # for Ethernet; omit it from 400 Gbit/s on
   checkpoint:
     directory: s3://my-bucket/training

@@ -89,7 +89,10 @@ async function measure(engine: Engine, availableBytes: number, isTiny: boolean):
   writeInputs(directory.path, isTiny ? tinyConfig : {}, sequenceLength);
   allowMissingWeights();
   const files = { model: path.join(directory.path, 'model'), data: path.join(directory.path, 'chats.jsonl') };
-  const { spec, request } = await exampleJob('chat-8b', { parameters: { ...files, sequenceLength } });
+  const { spec, request } = await exampleJob('chat-8b', {
+    parameters: { ...files, sequenceLength },
+    communication: { quantization: undefined },
+  });
   const pool = engine.compiler!.pool!;
   const memory = memoryOptionsOf(spec.memory, targetOf(engine), request.ranks, pool);
   const training = await buildTraining({ ...request, ...memory, engine, compilation: timedCompilation() });

@@ -13,7 +13,7 @@ import { formatBytes } from '../../../worker/format.ts';
 import { withCudaPlugin } from '../../gpu/cuda-plugin.ts';
 import { machineWith } from '../document.ts';
 
-/** chat-8b.yaml with another model and other fields. */
+/** chat-8b.yaml with float32 gradients, another model and other fields. */
 interface Job {
   /** The settings of the published config.json that differ from the defaults of transformers. */
   config: object;
@@ -117,7 +117,7 @@ async function measure({ config, fields, isCompiled }: Job) {
   using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-planning-'));
   writeFileSync(path.join(directory.path, 'config.json'), JSON.stringify(config));
   const files = { 'training.parameters.model': directory.path, 'training.parameters.data': '/absent.jsonl' };
-  const overrides = Object.entries({ ...files, ...fields }).flatMap(([field, value]) => [
+  const overrides = Object.entries({ ...files, communication: {}, ...fields }).flatMap(([field, value]) => [
     '--set',
     `spec.${field}=${JSON.stringify(value)}`,
   ]);

@@ -4,7 +4,7 @@ import type { AllReduce, SharedAllReduce } from '../../../worker/communication/a
 import { openAllReduce } from '../../../worker/communication/open.ts';
 import { monotonicMs } from '../../../worker/communication/transfer-times.ts';
 import type { ScheduledBucket } from '../../../worker/communication/types.ts';
-import type { FromRank } from '../rank-messages.ts';
+import type { FromRank, StepTimeline } from '../rank-messages.ts';
 import type { Policy } from './policies.ts';
 
 export interface EmulatedStep extends Pick<Policy, 'submits' | 'awaits'> {
@@ -33,11 +33,13 @@ parentPort?.on('message', ({ step, steps, shared }: ToThread) => {
       allReduce.outgoing(id).fill(0);
     }
     const device = new Device();
-    const endedMs = Array.from({ length: steps }, () => {
-      emulate(step, buckets, allReduce, device);
-      return device.freeMs;
+    const endedMs: number[] = [];
+    const timelines = Array.from({ length: steps }, () => {
+      const timeline = emulate(step, buckets, allReduce, device);
+      endedMs.push(device.freeMs);
+      return timeline;
     });
-    parentPort?.postMessage({ kind: 'emulated', endedMs } satisfies FromRank);
+    parentPort?.postMessage({ kind: 'emulated', endedMs, lastStep: timelines.at(-1)! } satisfies FromRank);
   } catch (error) {
     const { code = 'wrong', message, blamedRank } = error as { code?: string; message: string; blamedRank?: number };
     parentPort?.postMessage({ kind: 'failed', code, message, blamedRank } satisfies FromRank);
@@ -50,21 +52,34 @@ function emulate(
   buckets: readonly ScheduledBucket[],
   allReduce: AllReduce,
   device: Device,
-): void {
+): StepTimeline {
+  const beganMs = device.freeMs;
+  const timeline: StepTimeline = { backward: [], forward: [], allReduces: [] };
+  const compute = (pass: 'backward' | 'forward', index: number, seconds: number) => {
+    const startMs = device.freeMs - beganMs;
+    device.compute(seconds);
+    timeline[pass].push({ layer: index + 1, startMs, endMs: device.freeMs - beganMs });
+  };
   const bucketsOfLayer = (index: number) => buckets.filter(({ layer }) => layer === index + 1);
   const awaitAll = (pending: readonly ScheduledBucket[]) => {
     for (const { id } of pending) device.waited(allReduce.await(id));
   };
   for (const [index, { backwardSeconds }] of [...layers.entries()].toReversed()) {
-    device.compute(backwardSeconds);
+    compute('backward', index, backwardSeconds);
     if (submits === 'when ready') for (const { id } of bucketsOfLayer(index).toReversed()) allReduce.submit(id);
   }
   if (submits === 'after backward') for (const { id } of buckets.toReversed()) allReduce.submit(id);
   if (awaits === 'all') awaitAll(buckets);
   for (const [index, { forwardSeconds }] of layers.entries()) {
     if (awaits === 'each') awaitAll(bucketsOfLayer(index));
-    device.compute(forwardSeconds);
+    compute('forward', index, forwardSeconds);
   }
+  for (const { id, layer } of buckets) {
+    const transfer = allReduce.transfer(id);
+    if (transfer)
+      timeline.allReduces.push({ layer, startMs: transfer.started - beganMs, endMs: transfer.ended - beganMs });
+  }
+  return timeline;
 }
 
 /** A shorter wait means that the all-reduce had already finished. */

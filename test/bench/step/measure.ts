@@ -4,6 +4,7 @@ import { type Layer, lowerBoundForLink, predictUpdate } from '../../../worker/co
 import { layerOperations } from '../../../worker/communication/testing/layer-operations.ts';
 import type { LinkConstants } from '../../../worker/communication/types.ts';
 import { median } from '../document.ts';
+import type { StepTimeline } from '../rank-messages.ts';
 import type { RankProcess } from '../ranks.ts';
 import { type Policy, type PolicyName, planPolicy, policies } from './policies.ts';
 import type { ProfiledLayer } from './profiles.ts';
@@ -25,6 +26,8 @@ export interface MeasuredPolicy {
   policy: PolicyName;
   /** Median over the steps. A step ends when the slowest rank has finished it. */
   seconds: number;
+  /** As rank 0 saw it. */
+  lastStep: StepTimeline;
   /** Total forward and backward time. */
   computeSeconds: number;
   /** See lowerBoundForLink. */
@@ -54,15 +57,16 @@ export async function measureSteps(
   const { bytesPerSecond = 1 / constants.betaSecondsPerByte } = options;
   const variables = variablesOf(options.layers, scale);
   const worldSize = ranks.length;
-  const secondsOf = async (policy: Policy, layers: readonly Layer[]): Promise<number> => {
+  const emulate = async (policy: Policy, layers: readonly Layer[]) => {
     const plan = planPolicy(policy, variables, { worldSize, constants, scale });
     const { submits, awaits } = policy;
     const command = { kind: 'emulate', plan, step: { layers, submits, awaits }, steps: warmupSteps + steps } as const;
     const responses = await Promise.all(ranks.map((rank) => rank.request(command, 'emulated')));
     const ends = responses[0]!.endedMs.map((_, step) => Math.max(...responses.map(({ endedMs }) => endedMs[step]!)));
-    return median(ends.slice(warmupSteps).map((end, i) => (end - ends[warmupSteps + i - 1]!) / 1000));
+    const seconds = median(ends.slice(warmupSteps).map((end, i) => (end - ends[warmupSteps + i - 1]!) / 1000));
+    return { seconds, lastStep: responses[0]!.lastStep };
   };
-  const serialSeconds = await secondsOf(policies.serial, timed(options.layers, variables, 0));
+  const { seconds: serialSeconds } = await emulate(policies.serial, timed(options.layers, variables, 0));
   const results: MeasuredPolicy[] = [];
   for (const ratio of options.ratios) {
     const computeSeconds = serialSeconds / ratio;
@@ -74,7 +78,7 @@ export async function measureSteps(
       results.push({
         ratio,
         policy,
-        seconds: await secondsOf(policies[policy], layers),
+        ...(await emulate(policies[policy], layers)),
         computeSeconds,
         lowerBoundSeconds,
         ...(policy === 'scheduled' && {

@@ -30,7 +30,7 @@ describe('dashboards', () => {
     for (const [name, { panels }] of all) {
       const figure = readFileSync(path.join(root, `docs/figures/dashboard-${name}.svg`), 'utf8');
       const missing = panels.map(({ title }) => title).filter((title) => !figure.includes(`>${title}<`));
-      assert.deepEqual(missing, [], `update the figure of the ${name} dashboard; see CONTRIBUTING.md`);
+      assert.deepEqual(missing, [], `update the figure of the ${name} dashboard; see docs/development/clusters.md`);
     }
   });
 

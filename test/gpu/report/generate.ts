@@ -12,7 +12,6 @@ const reports = globSync(`${resultsDirectory}/*.json`).map((file) => {
 });
 
 const pages = {
-  'README.md': withTables,
   'docs/benchmarks.md': withTables,
   'docs/status.md': withStatus,
 };

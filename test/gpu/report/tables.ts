@@ -116,11 +116,6 @@ const timeRatio = (a: Side, b: Side) => ratio(a?.windowSeconds, b?.windowSeconds
 const memoryRatio = (a: Side, b: Side) => ratio(a?.allocatorPeakBytes, b?.allocatorPeakBytes);
 
 const tables: Readonly<Record<string, Table>> = {
-  summary: suite('five-models', ['Hayate', "PyTorch's fastest mode", 'ratio'], ({ ours, fastest }) => [
-    time(ours),
-    time(fastest),
-    timeRatio(ours, fastest),
-  ]),
   time: suite('five-models', ['Hayate', 'eager', '`torch.compile`', 'with CUDA graphs', 'ratio'], (sides) => [
     ...[sides.ours, sides.eager, sides.compiled, sides.graphs].map(time),
     timeRatio(sides.ours, sides.fastest),

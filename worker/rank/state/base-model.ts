@@ -1,4 +1,5 @@
 import { realpath } from 'node:fs/promises';
+import type { StartupPhase } from '@hayate/crds/worker-config.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
 import { type BaseFile, baseFileChange, type JobIdentity } from '../../checkpoint/identity.ts';
@@ -18,7 +19,6 @@ import type { StartupProgress } from '../compute/messages.ts';
 import type { Context } from '../context.ts';
 import type { Group } from '../group/group.ts';
 import type { Retained } from '../group/retained.ts';
-import type { Telemetry } from '../telemetry/telemetry.ts';
 import { isLocal, type PretrainedFiles } from './initial-weights.ts';
 import { type Restored, refusal, resumeAdvice } from './restore.ts';
 import { exchangePieces, type PieceExchange } from './shard-group.ts';
@@ -38,7 +38,7 @@ interface Parts {
   shards: PieceExchange | undefined;
   /** That of NCCL. */
   broadcast: ComputeLink['broadcast'] | undefined;
-  telemetry: Pick<Telemetry, 'enter'>;
+  telemetry: { enter(phase: StartupPhase): void };
   onProgress: (progress: StartupProgress) => void;
 }
 

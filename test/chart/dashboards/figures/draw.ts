@@ -65,6 +65,11 @@ function svg(recording: Recording): string {
 }
 
 const recordings = JSON.parse(readFileSync(process.argv[2] ?? 'run.json', 'utf8')) as Record<string, Recording>;
-for (const [name, recording] of Object.entries(recordings)) {
+const write = (name: string, recording: Recording) =>
   writeFileSync(path.resolve(import.meta.dirname, `../../../../docs/figures/dashboard-${name}.svg`), svg(recording));
-}
+for (const [name, recording] of Object.entries(recordings)) write(name, recording);
+
+/** README shows this many rows of the job's dashboard. */
+const topRows = 12;
+const job = recordings['job']!;
+write('job-top', { ...job, panels: job.panels.filter(({ panel: { gridPos } }) => gridPos.y + gridPos.h <= topRows) });

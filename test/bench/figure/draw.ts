@@ -1,0 +1,133 @@
+/**
+ * Draws docs/figures/techniques.svg from recording.json: `npm exec -- node test/bench/figure/draw.ts`. The figure has
+ * its own background and no CSS, so it looks the same on light and dark pages, and in librsvg.
+ */
+import { readFileSync, writeFileSync } from 'node:fs';
+import type { StepTimeline } from '../rank-messages.ts';
+import type { Recording } from './record.ts';
+
+const width = 880;
+const height = 508;
+const left = 184;
+const plotWidth = 584;
+const rowHeight = 22;
+/** AlexNet's first five layers are convolutions. The three dense layers after them have 96 % of its weights. */
+const convolutions = 5;
+
+const colors = {
+  background: '#ffffff',
+  ink: '#1f2530',
+  quiet: '#59616e',
+  rule: '#d8dce2',
+  backward: '#c8651b',
+  forward: '#14748a',
+  idle: '#f4d9d6',
+  firstLayers: '#4a3aa8',
+  lastLayers: '#b9b1ea',
+  withoutRecycling: '#d8dce2',
+};
+
+const round = (value: number) => Number(value.toFixed(1));
+
+function text(x: number, y: number, content: string, attributes = ''): string {
+  const fill = attributes.includes('fill=') ? '' : ` fill="${colors.ink}"`;
+  return `<text x="${round(x)}" y="${round(y)}"${fill} ${attributes}>${content}</text>`;
+}
+
+const note = (x: number, y: number, content: string, attributes = '') =>
+  text(x, y, content, `font-size="13" fill="${colors.quiet}" ${attributes}`);
+
+const box = (fromX: number, toX: number, y: number, boxHeight: number, fill: string) =>
+  `<rect x="${round(fromX)}" y="${y}" width="${round(Math.max(1, toX - fromX))}" height="${boxHeight}" fill="${fill}"/>`;
+
+function heading(y: number, title: string, subtitle: string): string[] {
+  return [text(20, y, title, 'font-size="17" font-weight="700"'), note(20, y + 20, subtitle)];
+}
+
+const endMsOf = ({ forward }: StepTimeline) => forward.at(-1)!.endMs;
+
+/** One row for the computation, and one for the network. */
+function timeline(y: number, name: string, step: StepTimeline, axisMs: number): string[] {
+  const x = (ms: number) => left + (plotWidth * ms) / axisMs;
+  const networkY = y + rowHeight + 3;
+  const label = (fromMs: number, toMs: number, content: string, fill: string) =>
+    text(x((fromMs + toMs) / 2), y + 16, content, `font-size="13" text-anchor="middle" fill="${fill}"`);
+  const passes = [...step.backward, ...step.forward];
+  const gaps = passes.slice(1).map((pass, at) => ({ fromMs: passes[at]!.endMs, toMs: pass.startMs }));
+  const longestGap = gaps.reduce((a, b) => (b.toMs - b.fromMs > a.toMs - a.fromMs ? b : a));
+  // A bucket of the first layers interrupts one of the last layers, so it is drawn on top.
+  const allReduces = step.allReduces.toSorted((a, b) => b.layer - a.layer);
+  return [
+    text(20, y + 29, name, 'font-weight="700"'),
+    note(left - 8, y + 16, 'compute', 'text-anchor="end"'),
+    note(left - 8, networkY + 16, 'network', 'text-anchor="end"'),
+    box(x(0), x(endMsOf(step)), y, rowHeight, colors.idle),
+    ...step.backward.map(({ startMs, endMs }) => box(x(startMs), x(endMs) + 0.5, y, rowHeight, colors.backward)),
+    ...step.forward.map(({ startMs, endMs }) => box(x(startMs), x(endMs) + 0.5, y, rowHeight, colors.forward)),
+    label(0, step.backward.at(-1)!.endMs, 'backward', colors.background),
+    label(step.forward[0]!.startMs, step.forward[convolutions - 1]!.endMs, 'forward', colors.background),
+    label(longestGap.fromMs, longestGap.toMs, 'idle', colors.ink),
+    ...allReduces.map(({ layer, startMs, endMs }) => {
+      const fill = layer <= convolutions ? colors.firstLayers : colors.lastLayers;
+      return box(x(startMs), x(endMs) + 0.5, networkY, rowHeight, fill);
+    }),
+    text(x(endMsOf(step)) + 10, y + 29, `${Math.round(endMsOf(step))} ms`, 'font-weight="700"'),
+  ];
+}
+
+function legendEntry(x: number, y: number, fill: string, content: string): string[] {
+  return [box(x, x + 12, y - 11, 12, fill), note(x + 18, y, content)];
+}
+
+function memoryChart(top: number, bottom: number, { withoutRecycling, withRecycling }: Recording['memory']): string[] {
+  const axisBytes = Math.max(...withoutRecycling.bytes);
+  const y = (bytes: number) => round(bottom - ((bottom - top) * bytes) / axisBytes);
+  const backwardX = left + plotWidth / 3;
+  // Both runs have the same passes but not the same number of events, so each pass is stretched to a common width.
+  const area = ({ bytes, forward }: typeof withRecycling, fill: string, name: string) => {
+    const x = (point: number) =>
+      point < forward
+        ? left + ((backwardX - left) * point) / forward
+        : backwardX + ((left + plotWidth - backwardX) * (point - forward)) / (bytes.length - 1 - forward);
+    const points = bytes.map((each, point) => `${round(x(point))},${y(each)}`);
+    const peakBytes = Math.max(...bytes);
+    const peakY = y(peakBytes);
+    return [
+      `<polygon points="${left},${bottom} ${points.join(' ')} ${left + plotWidth},${bottom}" fill="${fill}"/>`,
+      `<path d="M${left} ${peakY}h${plotWidth}" stroke="${colors.quiet}" stroke-dasharray="3 4"/>`,
+      text(20, peakY + 5, name, 'font-weight="700"'),
+      text(
+        left + plotWidth + 10,
+        peakY + 5,
+        `${Math.round(peakBytes / 2 ** 20).toLocaleString('en')} MiB`,
+        'font-weight="700"',
+      ),
+    ];
+  };
+  return [
+    ...area(withoutRecycling, colors.withoutRecycling, 'No recycling'),
+    ...area(withRecycling, colors.forward, 'Hayate'),
+    `<path d="M${round(backwardX)} ${bottom}v18" stroke="${colors.quiet}"/>`,
+    note((left + backwardX) / 2, bottom + 18, 'forward pass', 'text-anchor="middle"'),
+    note((backwardX + left + plotWidth) / 2, bottom + 18, 'backward pass', 'text-anchor="middle"'),
+  ];
+}
+
+const { timelines, memory } = JSON.parse(
+  readFileSync(new URL('./recording.json', import.meta.url), 'utf8'),
+) as Recording;
+const axisMs = endMsOf(timelines.ddp);
+const figure = [
+  `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif" font-size="15">`,
+  `<rect x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="8" fill="${colors.background}" stroke="${colors.rule}"/>`,
+  ...heading(32, 'Scheduled all-reduce', 'One step of AlexNet on four ranks, with emulated links and compute times'),
+  ...timeline(70, 'DDP order', timelines.ddp, axisMs),
+  ...timeline(136, 'Hayate', timelines.scheduled, axisMs),
+  ...legendEntry(left, 208, colors.firstLayers, 'gradients that the next step needs first'),
+  ...legendEntry(left + 310, 208, colors.lastLayers, 'gradients that it needs last'),
+  `<path d="M20 230H${width - 20}" stroke="${colors.rule}"/>`,
+  ...heading(262, 'Memory recycling', 'Memory in use during one step of ResNet-50, with a batch of 8 on a CPU'),
+  ...memoryChart(306, 476, memory),
+  '</svg>',
+];
+writeFileSync(new URL('../../../docs/figures/techniques.svg', import.meta.url), `${figure.join('\n')}\n`);
