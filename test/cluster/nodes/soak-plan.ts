@@ -55,6 +55,6 @@ export function planFaults(seed: number, totalSeconds: number): Fault[] {
       faults.some((fault) => fault.node === node && fault.startSeconds + fault.seconds >= startSeconds);
     const free = Array.from({ length: soakNodes }, (_, node) => node).filter((node) => !isBusy(node));
     faults.push({ kind, node: free[between(0, free.length - 1)]!, startSeconds, seconds });
-    startSeconds += faults.length % 2 === 0 ? between(5, 60) : between(130, 190);
+    startSeconds += faults.length % 2 === 0 ? between(5, 60) : between(130, 165);
   }
 }
