@@ -1620,6 +1620,11 @@ spec:
           jsonPath: .status.progress.validation.metrics.accuracy
           description: Latest validation accuracy, from 0 to 1.
           priority: 1
+        - name: Waiting
+          type: string
+          jsonPath: .status.waiting.for
+          description: What the job waits for.
+          priority: 1
         - name: Message
           type: string
           jsonPath: .status.conditions[?(@.type=="Running")].message

@@ -48,6 +48,13 @@ const columns: PrinterColumn[] = [
     priority: 1,
   },
   {
+    name: 'Waiting',
+    type: 'string',
+    jsonPath: '.status.waiting.for',
+    description: 'What the job waits for.',
+    priority: 1,
+  },
+  {
     name: 'Message',
     type: 'string',
     jsonPath: '.status.conditions[?(@.type=="Running")].message',

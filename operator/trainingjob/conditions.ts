@@ -16,6 +16,11 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
+/** Until a job has trained, a service that does not answer may be misspelled or blocked, instead of down. */
+export function hasTrained({ progress }: TrainingJobStatus): boolean {
+  return (progress?.step ?? 0) > 0;
+}
+
 export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }

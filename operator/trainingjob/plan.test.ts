@@ -208,7 +208,7 @@ describe('planJob', () => {
     assert.equal(running()?.reason, 'Waiting');
     assert.match(
       running()?.message ?? '',
-      /vgg-w0-a1 is waiting: the kubelet has not started it .*; the pod mounts ConfigMap moons, Secret vgg-tls-1$/,
+      /vgg-w0-a1 is waiting: the kubelet has not started it .*; kubectl describe pod vgg-w0-a1 shows why$/,
     );
   });
 

@@ -55,6 +55,21 @@ describe('a worker that is stuck at startup', () => {
     assert.equal(cluster.status.failures?.[0]?.reason, 'StartupTimeout');
   });
 
+  it('is not taken for an outage of DNS, which may fail for the name of a pod that has just started', () => {
+    const cluster = stuckCluster('ContainerCreating');
+    const waitAfter = (seconds: number) => {
+      cluster.reconcile();
+      cluster.nowMs += seconds * second;
+      cluster.reconcile();
+      return cluster.status.waiting?.for;
+    };
+    cluster.run('vgg-w0-a1', false);
+    cluster.testify({ pod: 'vgg-w0-a1', outage: { service: 'DNS', message: 'EAI_AGAIN' } });
+    assert.equal(waitAfter(60), 'Pod');
+    cluster.run('vgg-w1-a1', false);
+    assert.deepEqual([waitAfter(9), waitAfter(1)], ['Workers', 'DNS']);
+  });
+
   it('gets a NetworkPolicy hint if its container is running', () => {
     const cluster = stuckCluster('ContainerCreating');
     for (const name of cluster.podNames) cluster.run(name, false);

@@ -2,8 +2,8 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
 import { describeSlowest } from '@hayate/crds/worker-config.ts';
-import type { Pod, Volume } from '../kube/core.ts';
-import { type DesiredCondition, startMessage } from './conditions.ts';
+import type { Pod } from '../kube/core.ts';
+import { type DesiredCondition, hasTrained, startMessage } from './conditions.ts';
 import type { Wait } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
@@ -61,10 +61,12 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
     const message = `attempt ${attempt}: after ${seconds} s (limits.startupSeconds) only ${times.length} of ${size} workers were scheduled (${cause})`;
     return { kind: 'partiallyScheduled', message };
   }
-  if (obstacle !== undefined && obstacle.for !== 'Pod' && isSharedService(obstacle.for)) return waiting(obstacle);
-  const progressMs = [compilation, preparationOf(observed, true)].map((each) => (each ? Date.parse(each.time) : 0));
+  const outage = obstacle?.for !== 'Pod' && isSharedService(obstacle?.for) ? obstacle : undefined;
+  if (outage && hasTrained(observed.status)) return waiting(outage);
+  const progressMs = [compilation, preparationOf(observed, !outage)].map((each) => (each ? Date.parse(each.time) : 0));
   const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, ...progressMs));
-  if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members) };
+  if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members, outage?.message) };
+  if (outage) return waiting(outage, leftMs);
   const hasRunAll = members.every(({ pod }) => hasRun(pod));
   const ofWorkers = describeSlowest(observed.preparation) ?? 'the workers run, and have not begun to train';
   const usual = hasRunAll ? ofWorkers : 'the kubelets are starting the workers';
@@ -85,13 +87,12 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
   const { attempt = 0, avoidedNodes } = status;
   const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
   const describe = (pod: string, problem: string) => `attempt ${attempt}: ${pod} is waiting: ${problem}`;
-  const hasAnyRun = members.some(({ pod }) => hasRun(pod));
   let recheckMs = Infinity;
   // A pod without a node comes first, since the job cannot start without it.
   const ordered = members.toSorted((a, b) => Number(isScheduled(a.pod)) - Number(isScheduled(b.pod)));
   for (const { pod, state } of ordered) {
     if (state.kind !== 'waiting') continue;
-    const problem = state.problem ?? sandboxProblem(pod, hasAnyRun);
+    const problem = state.problem ?? sandboxProblem(pod);
     if (problem === undefined) continue;
     const subject = subjectOf(pod, status);
     const isUsual = subject === 'Queue' || state.problem === undefined;
@@ -102,14 +103,19 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
     recheckMs = Math.min(recheckMs, leftMs);
   }
   const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
-  return { ...(outage && { obstacle: { for: outage.service, message: describe(pod, outage.message) } }), recheckMs };
+  // Without an upstream server, DNS also fails for the name of a pod that has not started, or has only just started.
+  if (outage === undefined || !members.every((member) => hasRun(member.pod))) return { recheckMs };
+  const isNewOfDns = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
+  const leftMs = isNewOfDns ? observed.timeLeft('new name', usualDelayMs) : 0;
+  if (leftMs > 0) return { recheckMs: Math.min(recheckMs, leftMs) };
+  return { obstacle: { for: outage.service, message: describe(pod, outage.message) }, recheckMs };
 }
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
 /** An image with which the job has never trained is more likely misspelled than its registry down. */
-function subjectOf(pod: Pod, { progress }: TrainingJobStatus): Obstacle['for'] {
-  if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && progress !== undefined ? 'Registry' : 'Pod';
+function subjectOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
+  if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
   return schedulingFailureOf(pod)?.blamesVolume ? 'Volume' : 'Node';
 }
@@ -170,21 +176,22 @@ const unreadyAdvice =
 /**
  * Attributes a startup timeout to the blocking worker. If its container cannot start and the job has never trained, the
  * manifest is probably wrong, so the job fails instead of occupying nodes in further attempts.
+ * @param outage what a worker reports about a service that does not answer
  */
-function startupTimeout(observed: Observed, job: Job, members: readonly Member[]): Termination {
+function startupTimeout(observed: Observed, job: Job, members: readonly Member[], outage?: string): Termination {
   const { status, nowMs } = observed;
   const { done = 0, total = 0 } = compilationOf(observed) ?? {};
   const advice = done < total ? `compilation stalled at ${done}/${total} executables; raise the limit` : unreadyAdvice;
   const waiting = members.filter(({ state }) => state.kind === 'waiting');
   const stuck = waiting.find(({ pod }) => stuckContainer(pod) !== undefined);
   const { pod, state } = (stuck ?? waiting[0] ?? members.find((member) => !isUp(member.state)) ?? members[0]) as Member;
-  const problem = state.kind === 'waiting' ? state.problem : advice;
+  const problem = state.kind === 'waiting' ? state.problem : (outage ?? advice);
   const { startupSeconds } = job.spec.limits;
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
   const slowest = describeSlowest(observed.preparation);
   const details = [slowest, problem].filter((each) => each !== undefined).join('; ');
   const message = details === '' ? late : `${late}: ${details}`;
-  if (stuck !== undefined && status.progress === undefined && startupSeconds >= minImagePullSeconds)
+  if (stuck !== undefined && !hasTrained(status) && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
   // The node is at fault only if a worker on another node has got further.
@@ -205,20 +212,9 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
 /**
  * Describes a pod that has no sandbox yet. The kubelet reports the cause only in an event, which the operator has no
  * permission to read.
- * @param hasAnyRun another worker has mounted the job's ConfigMaps and Secrets
  */
-function sandboxProblem({ metadata, spec, status }: Pod, hasAnyRun: boolean): string | undefined {
+function sandboxProblem({ metadata, status }: Pod): string | undefined {
   const type = 'PodReadyToStartContainers';
   if (!status?.conditions?.some((each) => each.type === type && each.status === 'False')) return undefined;
-  const volumes = (spec.volumes ?? []).filter((volume) => !hasAnyRun || volume.persistentVolumeClaim).flatMap(sourceOf);
-  const mounts = volumes.length === 0 ? '' : `; the pod mounts ${volumes.join(', ')}`;
-  return `the kubelet has not started it (${type} is False); kubectl describe pod ${metadata.name} shows why${mounts}`;
-}
-
-function sourceOf({ configMap, secret, persistentVolumeClaim: claim }: Volume): string[] {
-  return [
-    ...(configMap === undefined ? [] : [`ConfigMap ${configMap.name}`]),
-    ...(secret === undefined ? [] : [`Secret ${secret.secretName}`]),
-    ...(claim === undefined ? [] : [`PersistentVolumeClaim ${claim.claimName}`]),
-  ];
+  return `the kubelet has not started it (${type} is False); kubectl describe pod ${metadata.name} shows why`;
 }

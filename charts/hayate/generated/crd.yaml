@@ -1615,6 +1615,11 @@ versions:
         jsonPath: .status.progress.validation.metrics.accuracy
         description: Latest validation accuracy, from 0 to 1.
         priority: 1
+      - name: Waiting
+        type: string
+        jsonPath: .status.waiting.for
+        description: What the job waits for.
+        priority: 1
       - name: Message
         type: string
         jsonPath: .status.conditions[?(@.type=="Running")].message

@@ -19,6 +19,14 @@ describe('observeJob', () => {
     assert.match(events.flatMap((event) => eventLines(event, state)).join(), /node n1 was deleted/);
   });
 
+  it('says that a restart waits for quota', () => {
+    const message = 'exceeded quota: gpus';
+    const refused = { type: 'Running', status: 'False', reason: 'QuotaExceeded', message } as never;
+    const waiting = { for: 'Quota', since: '', message } as const;
+    const { events } = observeJob(running, job({ phase: 'Restarting', attempt: 2, conditions: [refused], waiting }));
+    assert.deepEqual(events.at(-1), { event: 'waiting', job: 'mnist', message });
+  });
+
   it('reports the first step once, also of a job that has ended before any poll', () => {
     const progress = { step: 1, totalSteps: 1, time: '', timeToFirstStep: { loading: '1.5' } };
     const succeeded = job({ phase: 'Succeeded', attempt: 1, progress });

@@ -258,14 +258,15 @@ const maxLocalAttempts = 10;
 
 /** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
 function blockedReason({ status }: TrainingJob): string | undefined {
-  const { phase = 'Pending', conditions = [] } = status ?? {};
+  const { phase = 'Pending', conditions = [], waiting } = status ?? {};
   if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
+  if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
   // Any other reason repeats the failure, which has been shown.
   const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
   if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
-  const waiting = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
-  return (rejected ?? waiting)?.message;
+  const blocked = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
+  return (rejected ?? blocked)?.message;
 }
 
 /** Message of the condition that corresponds to the phase. */

@@ -57,6 +57,8 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const matchExpressions = [
     { key: labels.job, operator: 'NotIn', values: [job] },
     { key: successorLabel, operator: 'DoesNotExist' },
+    // Only the pods of DaemonSets have this label. The node may need them, and they cannot go elsewhere.
+    { key: 'pod-template-generation', operator: 'DoesNotExist' },
   ];
   const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
   return {

@@ -8,7 +8,16 @@ import {
 } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { conditionOf, hasGivenUp, isBetweenAttempts, isFinished, isTrue, normal, warning } from '../conditions.ts';
+import {
+  conditionOf,
+  hasGivenUp,
+  hasTrained,
+  isBetweenAttempts,
+  isFinished,
+  isTrue,
+  normal,
+  warning,
+} from '../conditions.ts';
 import { type Plan, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
@@ -110,7 +119,7 @@ function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: Ex
 /** Ends the attempt, whose workers save a checkpoint when their pods are deleted. This is not a restart. */
 function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const { status, nowMs } = observed;
-  const losesSteps = hasEphemeralCheckpoints(status) && (status.progress?.step ?? 0) > 0;
+  const losesSteps = hasEphemeralCheckpoints(status) && hasTrained(status);
   const cause = causeOf(state, status);
   const reasons = losesSteps ? `${stepsLostWarning}; ${cause}` : cause;
   const resizes = resizesWith(status, {

@@ -1,6 +1,5 @@
 import { linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
@@ -64,9 +63,7 @@ const uncompared: ReadonlySet<string> = new Set<CauseClass>([
  * waits nor shrinks for them.
  */
 export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  const failures = recentFailures(status, nowMs).filter(
-    (each) => uncompared.has(each.class) && each.reason !== serviceUnavailable,
-  );
+  const failures = recentFailures(status, nowMs).filter((each) => uncompared.has(each.class));
   const names = [...new Set(failures.flatMap(({ node }) => node ?? []))];
   return names.length === 0 ? undefined : { names, required: false };
 }

@@ -1,9 +1,10 @@
 /** The four rules of docs/design/operator-and-recovery.md, by example and as invariants under random faults. */
 import assert from 'node:assert/strict';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { boundedWaits, sharedServices } from '@hayate/crds/waiting.ts';
 import * as fc from 'fast-check';
 import { isReservation } from '../desired/labels.ts';
-import { type NodeFault, nodeFaults, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
+import { type NodeFault, nodeFaults, repels, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const fixed = { replicas: 3 };
 const elastic = { replicas: 3, minReplicas: 1 };
@@ -63,8 +64,35 @@ describe('every wait has a name and a bound', () => {
     cluster.applyAgain();
     cluster.advance(29);
     assert.partialDeepStrictEqual(cluster.status, { phase: 'Pending', waiting: { for: 'Pod' } });
+    // `kubectl get -o wide` and `hayate submit` show this condition.
+    assert.equal(cluster.condition('Running'), 'False PodTerminating');
     cluster.advance(3);
     assert.equal(cluster.status.phase, 'Starting');
+  });
+
+  for (const [service, error] of [
+    ['Storage', /ETIMEDOUT/],
+    ['DNS', /EAI_AGAIN/],
+    ['DataSource', /the Hub is down/],
+  ] as const) {
+    it(`for ${service} that has never answered the job, since its address may be misspelled`, () => {
+      const spec = { failurePolicy: { maxRestarts: 1 }, limits: { startupSeconds: 100 } };
+      const cluster = new SimulatedNodes(3, fixed, spec);
+      cluster.outages.add(service);
+      cluster.advance(300);
+      assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+      assert.match(cluster.status.failures![0]!.message, error);
+    });
+  }
+
+  it('for workers that give up on a rank 0 whose storage has never answered', () => {
+    const cluster = new SimulatedNodes(3, fixed, { failurePolicy: { maxRestarts: 0 } });
+    cluster.outages.add('Storage');
+    cluster.advance(50);
+    for (const name of cluster.podNames) cluster.terminate(name, exitCodes.peerLost);
+    cluster.reconcile();
+    assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+    assert.match(cluster.status.failures![0]!.message, /ETIMEDOUT/);
   });
 });
 
@@ -106,6 +134,25 @@ describe('a node that cannot run a worker', () => {
     cluster.advance(100);
     assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n0'] } });
   });
+
+  it('is left if it alone cannot reach the Hub', () => {
+    const cluster = training(4, fixed);
+    cluster.breakNode('n1', 'noHub');
+    cluster.kill('n1');
+    assertRecovers(cluster, 100);
+    assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes], [['n0', 'n2', 'n3'], undefined]);
+  });
+
+  for (const fault of ['noRegistry', 'noStorage'] as const) {
+    it(`is left after ${fault} and limits.startupSeconds by a job that has no other node to compare it with`, () => {
+      const cluster = training(2, { replicas: 1 }, { limits: { startupSeconds: 100 } });
+      cluster.breakNode('n0', fault);
+      cluster.kill('n0');
+      assertRecovers(cluster, 140);
+      const { avoidedNodes, restarts } = cluster.status;
+      assert.deepEqual([cluster.workerNodes, avoidedNodes, restarts?.counted], [['n1'], undefined, 1]);
+    });
+  }
 
   it('is not left again and again if the job fits nowhere else', () => {
     const cluster = new SimulatedNodes(3, fixed);
@@ -160,6 +207,16 @@ describe('jobs that compete', () => {
       assert.ok(jobs.every((job) => job.status.phase === 'Running' && !job.pods.list().some(isReservation)));
     });
   }
+
+  it('keep no DaemonSet from a reserved node', () => {
+    const job = training(3, elastic);
+    job.breakNode('n0', 'off');
+    const reservation = () => job.pods.list().find(isReservation);
+    for (let second = 0; second < 100 && reservation() === undefined; second++) job.advance(1);
+    const repelsPodWith = (labels: Record<string, string>) =>
+      repels(reservation()!, { metadata: { name: 'other', labels }, spec: { containers: [] } });
+    assert.deepEqual([repelsPodWith({}), repelsPodWith({ 'pod-template-generation': '1' })], [true, false]);
+  });
 
   it('do not grow during an outage of the storage', () => {
     const job = training(2, pair);

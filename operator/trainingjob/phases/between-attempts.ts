@@ -13,7 +13,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Plan, waking } from '../decision.ts';
+import { type Plan, type Wait, waking } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
@@ -51,11 +51,10 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     const { overdue, ...removal } = removePods(observed, job, pods);
     // The counts are frozen during a recovery, or each survivor that becomes unready would cost a write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
-    const next = completeStatus(observed, waiting, overdue ? [accepted, overdue] : waitingConditions(status));
+    const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, job, blocker);
+    const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
-    if (blocker !== undefined)
-      return { ...removal, status: next, events: [], wait: waitForEnd(observed, job, blocker) };
-    return { ...removal, requeueAfterMs, status: next, events: [], wait: waitForNextAttempt(status, waitMs) };
+    return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
   // A new job skips the attempts of a deleted one whose pods remain, since its pods would have the same names.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
@@ -123,13 +122,11 @@ function delayMsOf(job: Job, status: TrainingJobStatus): number {
 }
 
 /** Restores the cause of the restart in the Running condition, which may still report a pod that is gone by now. */
-function waitingConditions(status: TrainingJobStatus): DesiredCondition[] {
+function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredCondition {
+  const notRunning = { type: 'Running', status: false } as const;
   const restarting = conditionOf(status, 'Restarting');
-  if (restarting?.status !== 'True') return [accepted];
-  return [
-    accepted,
-    { type: 'Running', status: false, reason: restarting.reason as ConditionReason, message: restarting.message },
-  ];
+  if (restarting?.status !== 'True') return { ...notRunning, reason: 'PodTerminating', message: wait.message };
+  return { ...notRunning, reason: restarting.reason as ConditionReason, message: restarting.message };
 }
 
 /** Timers overflow after 24.8 days, and a deadline may be longer. */

@@ -2,7 +2,9 @@
  * Finds a node that is Ready, but cannot run its worker. An outage of the registry or the storage looks the same from
  * that node, so the node is blamed only if a worker on another one succeeds at the same thing.
  */
+import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
+import { hasTrained } from '../conditions.ts';
 import { doubtedNodes } from '../failure/avoided-nodes.ts';
 import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
@@ -22,7 +24,10 @@ export function unfitNode(
   // A pod is on an avoided node only if the job fits nowhere else.
   const movable = members.filter(({ spec }) => spec.nodeName && !status.avoidedNodes?.names.includes(spec.nodeName));
   for (const pod of movable) {
-    const fault = containerFault(observed, pod, members) ?? storageFault(observed, pod, members);
+    const fault =
+      containerFault(observed, pod, members) ??
+      storageFault(observed, pod, members) ??
+      faultOfOnlyNode(observed, pod, members);
     if (fault === undefined) continue;
     const termination = podTermination(pod, fault.class, fault.reason, fault.message, nowMs);
     return { termination, leftMs: timeLeft(`unfit ${pod.metadata.name}`, fault.afterMs) };
@@ -55,4 +60,15 @@ function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod
   const witness = members.find((other) => areApart(pod, other) && testimonyOf(other)?.reachesStorage);
   const message = `${outage.message}; node ${witness?.spec.nodeName} reaches the storage`;
   return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
+}
+
+/** A job on one node has nothing to compare, so it tries another after a long wait for the registry or the storage. */
+function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
+  const { waiting } = status;
+  if (waiting?.for !== 'Registry' && waiting?.for !== 'Storage') return undefined;
+  const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
+  if (!hasTrained(status) || hasTriedElsewhere || members.some((other) => areApart(pod, other))) return undefined;
+  const kind = waiting.for === 'Registry' ? 'imageUnavailable' : 'storage';
+  const afterMs = 1000 * job!.spec.limits.startupSeconds;
+  return { class: kind, reason: serviceUnavailable, message: waiting.message, afterMs };
 }

@@ -1,7 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
-import { accepted, conditionOf, isTrue, normal, warning } from '../conditions.ts';
+import { accepted, conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.ts';
 import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
@@ -17,15 +17,16 @@ import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
 /** Ends an attempt in which a worker failed: the job fails, or restarts after a backoff. */
-export function endAttempt(observed: Observed, job: Job, termination: Termination): Plan {
+export function endAttempt(observed: Observed, job: Job, cause: Termination): Plan {
   const { status, nowMs } = observed;
+  const termination = hasTrained(status) ? cause : withoutExcuse(cause, status);
   const attempt = status.attempt ?? 0;
   // A survivor that gave up, or a replacement with another program or image, is no new failure. Nor is a worker that
   // gave up on its peers during an outage.
   const isPeerLost = termination.class === 'peerLost';
   const hasGivenUp = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
-    : isPeerLost && isSharedService(status.waiting?.for);
+    : isPeerLost && hasTrained(status) && isSharedService(status.waiting?.for);
   if (hasGivenUp) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const memory = decideMemoryRetry(termination, job, status);
@@ -64,11 +65,18 @@ export function endAttempt(observed: Observed, job: Job, termination: Terminatio
   return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
 }
 
+/** Turns the effect of an apparent outage into a failure that counts, and that quotes the service's error. */
+function withoutExcuse(cause: Termination, { waiting }: TrainingJobStatus): Termination {
+  if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
+  const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
+  return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
+}
+
 /** The wait during a backoff of `leftMs`. If the job restarts because of an outage, it waits for that service. */
 export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): Wait {
   const message = conditionOf(status, 'Restarting')?.message ?? 'the job is about to start';
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
-  return failure?.reason === serviceUnavailable
+  return failure?.class === 'dataUnavailable' && failure.reason === serviceUnavailable
     ? { for: 'DataSource', message }
     : { for: 'NextAttempt', message, leftMs };
 }

@@ -30,7 +30,7 @@ const seconds = {
 
 /**
  * `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. Running workers
- * survive `runtimeDead`. With `noRegistry` and `noStorage`, only this node cannot reach that service.
+ * survive `runtimeDead`. With `noRegistry`, `noStorage` and `noHub`, only this node cannot reach that service.
  */
 export const nodeFaults = [
   'off',
@@ -41,6 +41,7 @@ export const nodeFaults = [
   'diskFull',
   'noRegistry',
   'noStorage',
+  'noHub',
 ] as const;
 export type NodeFault = (typeof nodeFaults)[number];
 export type Service = (typeof sharedServices)[number];
@@ -347,7 +348,8 @@ export class SimulatedNodes extends SimulatedCluster {
       const isIsolated = process.config.worldSize === 1 && !this.#hasNetwork(process);
       const isolatedSeconds = Math.min(process.ageSeconds, this.#secondsOf(process.node, 'podsCut'));
       if (isIsolated && isolatedSeconds >= seconds.storageRetries) process.exitCode = exitCodes.storage;
-      const lacksModel = isNew && process.attempt === process.config.job.attempt && this.outages.has('DataSource');
+      const lacksHub = this.outages.has('DataSource') || this.#secondsOf(process.node, 'noHub') >= 0;
+      const lacksModel = isNew && process.attempt === process.config.job.attempt && lacksHub;
       if (lacksModel && process.ageSeconds >= seconds.hubRetries) process.exitCode = exitCodes.dataUnavailable;
       if (lacksModel || (isNew && process.outage)) continue;
       for (const peer of this.#calledBy(process)) {
@@ -445,7 +447,7 @@ export class SimulatedNodes extends SimulatedCluster {
 }
 
 /** Whether the required anti-affinity of a pod keeps `other` from its node. */
-function repels({ spec }: Pod, { metadata: { labels = {} } }: Pod): boolean {
+export function repels({ spec }: Pod, { metadata: { labels = {} } }: Pod): boolean {
   const terms = spec.affinity?.podAntiAffinity?.requiredDuringSchedulingIgnoredDuringExecution ?? [];
   return terms.some(({ labelSelector }) =>
     labelSelector?.matchExpressions?.every(({ key, operator, values = [] }) =>

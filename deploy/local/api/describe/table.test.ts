@@ -81,7 +81,7 @@ describe('tableDocument', () => {
     const { columnDefinitions } = table('trainingjobs', []);
     assert.deepEqual(
       columnDefinitions.filter((c) => c.priority > 0).map((c) => c.name),
-      ['Attempt', 'Loss', 'Validation-Loss', 'Accuracy', 'Message'],
+      ['Attempt', 'Loss', 'Validation-Loss', 'Accuracy', 'Waiting', 'Message'],
     );
     assert.equal(columnDefinitions[0]?.format, 'name');
   });
