@@ -56,6 +56,7 @@ describe('tableDocument', () => {
       Loss: '0.12',
       'Validation-Loss': '0.2',
       Accuracy: '0.97',
+      Waiting: null,
       Message: 'all workers are ready',
     });
   });
@@ -69,6 +70,7 @@ describe('tableDocument', () => {
       null,
       null,
       '3m5s',
+      null,
       null,
       null,
       null,
