@@ -30,7 +30,8 @@ describe("README's job on 32 H100 @integration", function () {
   it('is faster on four nodes than on one', async () => {
     const job = largeJobs["README's 8B job"];
     const { seconds } = await plan({}, job);
-    const oneNode = { workers: { replicas: 1 }, training: { globalBatchSize: 16, gradientAccumulationSteps: 4 } };
+    const parameters = { ...job.parameters, gradientAccumulationSteps: 4 };
+    const oneNode = { workers: { replicas: 1 }, training: { globalBatchSize: 16 }, parameters };
     const { update, machine } = (await planExample({ ...job, ...oneNode })).planned;
     const secondsOnOneNode = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
     assert.ok(1.5 * seconds < secondsOnOneNode, `${seconds} s against ${secondsOnOneNode} s`);

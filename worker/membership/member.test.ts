@@ -86,7 +86,7 @@ describe('Member', () => {
     const { member, sent } = withFakeRank0();
     await member.join();
     await member.abort({ class: 'program', blamedRank: 1, message: 'boom'.repeat(1e6) }, 0);
-    const body = sent.at(-1);
+    const body = sent.find((each) => each?.$case === 'abort');
     assert.ok(body?.$case === 'abort' && body.value.message.startsWith('boom'));
     assert.ok(Encoded.encode({ body }).finish().length < 1 << 14);
   });

@@ -30,6 +30,8 @@ const [user, assistant] = [
   { role: 'user', content: 'cat' },
   { role: 'assistant', content: 'dog' },
 ];
+/** The length of the header in eight bytes, and the header. */
+const withoutTensors = `\x02${'\0'.repeat(7)}{}`;
 
 describe('Chats and completions', () => {
   let server: DataServer;
@@ -40,7 +42,7 @@ describe('Chats and completions', () => {
       mkdirSync(server.path(name));
       const files = { tokenizer, tokenizer_config: config, config: { model_type: 'llama' } };
       for (const [file, json] of Object.entries(files)) server.write(`${name}/${file}.json`, JSON.stringify(json));
-      server.write(`${name}/model.safetensors`, '');
+      server.write(`${name}/model.safetensors`, withoutTensors);
       tokenizers[name] = (await fromPretrained(server.path(name))).tokenizer;
     }
   });
