@@ -94,7 +94,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   ];
   const problems = rules.flatMap(([holds, problem]) => (holds ? [] : problem));
   if (problems.length > 0) throw new Error(problems.join('\n'));
-  // A restarted container keeps its pod name but must not be mistaken for its predecessor.
+  // The suffix tells a restarted container, which keeps its pod name, from its predecessor.
   const identity = `${env['POD_NAME'] ?? hostname()}_${randomBytes(4).toString('hex')}`;
   return {
     kubeconfigFile: kubeconfigFile || undefined,
@@ -120,7 +120,7 @@ function parseJobDefaults(json: string): JobDefaults {
     );
   const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 };
   const spec = withJobDefaults(trainingJobSpec.parse({ workers: { replicas: 1 }, training }), defaults);
-  // The API server validates a job's GPU count, precision and transport without its defaults.
+  // Defaults must not request GPUs, because the API server validates a job's GPU settings without its defaults.
   if (deviceOf(spec.workers) === 'gpu')
     throw new Error('--job-defaults must not request GPUs; set workers.resourceName in each GPU job');
   const checked = validateTrainingJob({ apiVersion, kind: resource.kind, metadata: { name: 'job' }, spec });

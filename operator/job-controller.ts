@@ -219,7 +219,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
   const nodes = watch<Node>(nodeResource, { trim: trimNode }, (change) => {
     const factsOf = ({ metadata, spec, status }: Node) => [metadata.labels, spec, status];
     if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
-    // The first list reports every node.
+    // The first list reports every node as added, which must not requeue any job.
     if (!nodes.synced) return;
     const isLost = lossOfNode(nodes.store, change?.object.metadata.name) !== undefined;
     const isReadinessNew =
@@ -245,7 +245,7 @@ function trimVolume({ metadata: { name, uid = '', resourceVersion = '' }, spec }
   };
 }
 
-/** Keeps only what decides whether a node is up and a pod fits. Its list of images alone can take tens of kilobytes. */
+/** Keeps only the fields that tell whether a node is up and a pod fits. A node's image list can take tens of kB. */
 function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
   const ready = status?.conditions?.find(({ type }) => type === 'Ready');
   const conditions = ready && [
@@ -261,7 +261,7 @@ function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts)
     isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
-/** An orphaned pod has only its label, and may still need its finalizer removed. */
+/** The key of the job that owns an object. An orphaned pod is found by its label, so its finalizer can be removed. */
 function jobKeyOf(object: KubeObject): string | undefined {
   const { namespace = '', labels: own, finalizers } = object.metadata;
   const { kind, name } = controllerOf(object) ?? { kind: finalizers && 'TrainingJob', name: own?.[labels.job] };

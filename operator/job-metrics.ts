@@ -47,7 +47,7 @@ export function watchJobs(
   }
 }
 
-/** The registry collects all metrics of a scrape synchronously, so they can share one pass over the pods. */
+/** Caches a result for one scrape. The registry collects synchronously, so all metrics share one pass over the pods. */
 function oncePerScrape<T>(compute: () => T): () => T {
   let value: T | undefined;
   return () => {

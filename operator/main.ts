@@ -19,7 +19,7 @@ export interface OperatorOptions extends ControllerSettings {
   onLost?: () => void;
   /** Port of /metrics, /healthz and /readyz. If omitted, they are not served. */
   metricsPort?: number | undefined;
-  /** Bind address of that port. Defaults to loopback. */
+  /** Bind address of `metricsPort`. Defaults to loopback. */
   metricsHost?: string;
   clock?: Clock;
   log: Log;
@@ -29,7 +29,7 @@ export interface OperatorOptions extends ControllerSettings {
 
 /** Timeout of lease requests. Two of them fit within the renew deadline. */
 const leaseTimeoutMs = 4000;
-/** Applies to the controller only. The lease has its own client, so that a renewal never queues behind pod requests. */
+/** The controller's rate limit. The lease has its own client, so that a renewal never queues behind pod requests. */
 const rateLimit: RateLimit = { requestsPerSecond: 200, burst: 200 };
 
 /**

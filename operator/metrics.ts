@@ -52,7 +52,7 @@ export class OperatorMetrics {
   /** Registers process metrics (memory, CPU, event loop). Call once per process. */
   watchProcess(): void {
     collectDefaultMetrics({ register: this.registry });
-    // Gauges whose names end in _total, which Prometheus reserves for counters.
+    // Remove the gauges whose names end in _total, because Prometheus reserves that suffix for counters.
     for (const kind of ['handles', 'requests', 'resources']) {
       this.registry.removeSingleMetric(`nodejs_active_${kind}_total`);
     }

@@ -40,7 +40,7 @@ export interface PriorityClass extends KubeObject {
   globalDefault?: boolean;
 }
 
-/** What an admission adds to each pod. */
+/** The fields that Kueue's admission of a Workload adds to each pod. */
 export interface PodSetUpdate {
   labels?: Strings | undefined;
   annotations?: Strings | undefined;
@@ -56,7 +56,7 @@ export interface WorkloadCondition {
   lastTransitionTime: string;
 }
 
-/** The values of the node labels `levels`, for all domains that have pods. */
+/** The topology domains to which Kueue has assigned pods, given as values of the node labels in `levels`. */
 interface TopologyAssignment {
   levels: string[];
   slices: {
@@ -90,7 +90,7 @@ export function workloadCondition({ status }: Workload, type: string): WorkloadC
   return status?.conditions?.find((condition) => condition.type === type);
 }
 
-/** The condition, if it is true. */
+/** Returns the Workload's condition of this type if its status is True. */
 export function trueCondition(workload: Workload, type: string): WorkloadCondition | undefined {
   const condition = workloadCondition(workload, type);
   return condition?.status === 'True' ? condition : undefined;

@@ -188,7 +188,7 @@ export class Reflector<T extends KubeObject> {
   }
 }
 
-/** managedFields are half of an object's bytes, and no controller reads them. */
+/** Drops managedFields, which take half of an object's bytes and which no controller reads. */
 function stripManagedFields<T extends KubeObject>(object: T): T {
   const metadata: Record<string, unknown> = { ...object.metadata };
   delete metadata['managedFields'];

@@ -1,10 +1,10 @@
 import type { Action } from './decision.ts';
 
-/** Bounds the requests of one job that wait in the rate limiter, and so the delay for other jobs and for a suspend. */
+/** Limits how many requests of one job wait in the rate limiter, where they delay other jobs and suspensions. */
 const maxBatchSize = 16;
 /**
- * A large job yields its reconcile worker after this many actions of a kind. The watch events of its pods put it at the
- * back of the work queue, and the next plan contains the remaining actions.
+ * A reconcile runs at most this many actions of one kind, so that a large job does not block others. The watch events
+ * of its pods requeue the job, and the next plan contains the remaining actions.
  */
 export const maxActionsPerReconcile = 128;
 

@@ -16,7 +16,7 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** Until a job has trained, a service that does not answer may be misspelled or blocked, instead of down. */
+/** Whether the job has completed a step. Before that, a silent service may be misspelled or blocked, not down. */
 export function hasTrained({ progress }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0;
 }
@@ -25,7 +25,7 @@ export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }
 
-/** The last attempt could not get all its pods. In a queue, this holds until the job has given back its admission. */
+/** Whether the last attempt ended for lack of pods. With Kueue, this stays true until the admission is given back. */
 export function hasGivenUp(status: TrainingJobStatus): boolean {
   const reason = conditionOf(status, 'Restarting')?.reason;
   return isBetweenAttempts(status) && (reason === 'PartiallyScheduled' || reason === 'PodsRefused');
@@ -95,7 +95,7 @@ export function withConditions(
   return { ...next, conditions: [...others, ...kstatusOf(next, phase)], phase };
 }
 
-/** Helm and Flux take a resource for healthy unless it has one of these conditions. Source: kstatus in cli-utils. */
+/** The kstatus condition (Stalled or Reconciling), without which Helm and Flux consider a resource healthy. */
 function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
   const validity = conditionOf(status, 'Accepted');
   const rejection = validity?.status === 'False' ? validity : undefined;
@@ -117,6 +117,5 @@ function phaseOf(status: TrainingJobStatus): Phase {
   return (status.attempt ?? 0) > 0 ? 'Starting' : 'Pending';
 }
 
-/** Event constructors. */
 export const normal = (reason: string, message: string): EventContent => ({ type: 'Normal', reason, message });
 export const warning = (reason: string, message: string): EventContent => ({ type: 'Warning', reason, message });

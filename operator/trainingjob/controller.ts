@@ -47,7 +47,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
     const { namespace } = observed.identity;
     const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
-    // Jobs that retry at the same time would split the freed quota, and all have to yield again.
+    // Jobs that wait for quota create pods in turn. At the same time, they would split the quota and all yield again.
     const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
     const rejection = failure ?? (await (retriesQuota ? inTurn(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
@@ -73,7 +73,7 @@ function takingTurns() {
   };
 }
 
-/** Completes a plan that starts an attempt. If the Secret cannot be created, the attempt does not start. */
+/** Adds the Secret to a plan that starts an attempt. If the Secret cannot be created, the attempt does not start. */
 async function issueCredentials(
   issuer: CredentialsIssuer,
   key: string,

@@ -21,7 +21,7 @@ export interface DeletePod {
   name: string;
   uid: string;
   graceSeconds?: number;
-  /** Applied first, if the API server accepts it. */
+  /** A patch to apply before the deletion. The pod is deleted even if the API server rejects the patch. */
   patch?: object;
 }
 
@@ -36,18 +36,18 @@ export type Action =
   | { kind: 'patchPod'; name: string; patch: Patch }
   | DeletePod
   | { kind: 'createWorkload'; workload: Workload }
-  /** `next` patches the resulting version at once, without waiting for it to reach the cache. */
+  /** `next` is a second patch, sent right after the first without waiting for the cache to catch up. */
   | { kind: 'patchWorkload'; name: string; patch: object; subresource?: 'status'; next?: Patch | undefined }
   | { kind: 'deleteWorkload'; name: string; uid: string }
   | { kind: 'deleteJob'; name: string; uid: string };
 
-/** Where the workers of the running attempt report. */
+/** The addresses at which the operator polls the workers of the running attempt for their reports. */
 export interface ReportSource {
   uid: string;
   attempt: number;
-  /** Rank 0, and then a few others, which are asked only while it does not report that it trains. */
+  /** Rank 0 comes first. The few other workers are polled only while rank 0 does not report that it trains. */
   workers: { pod: string; address: string; port: number }[];
-  /** Rank 0 has not read its checkpoint and reports step 0, so only the progress of its start is accepted. */
+  /** True while rank 0 has not read its checkpoint. It then reports step 0, so only its startup progress is used. */
   isStarting?: boolean;
 }
 
@@ -77,7 +77,7 @@ export interface Plan {
   credentialsRequest?: CredentialsRequest;
 }
 
-/** Reconciles again after at most `afterMs`. */
+/** Returns the plan with a requeue after at most `afterMs`. */
 export function waking(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }

@@ -97,7 +97,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
   return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
 }
 
-/** Returns a finished job without its TTL while a waiting job has not recorded its outcome. */
+/** Removes the TTL from a finished job while a job that depends on it has not recorded its outcome. */
 export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;
@@ -106,8 +106,8 @@ export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
 }
 
 /**
- * The keys of the jobs that a change of a job affects: those that wait for it, and those that it depends on, whose TTL
- * it may have deferred.
+ * The keys of the jobs to reconcile after a job has changed: the jobs that wait for it, and its own dependencies, whose
+ * TTL it may have deferred.
  */
 export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<StoredJob>): string[] {
   const factsOf = (job: StoredJob) => {
@@ -126,13 +126,13 @@ function dependentsOf({ metadata: { name, namespace } }: StoredJob, jobs: readon
   return jobs.filter((other) => other.metadata.namespace === namespace && awaitedBy(other).includes(name));
 }
 
-/** The names of the jobs for which this operator holds `job` back. */
+/** The names of the jobs that `job` still waits for. Empty if this operator does not run `job`. */
 function awaitedBy(job: StoredJob | undefined): string[] {
   if (job === undefined || job.metadata.deletionTimestamp || isManagedExternally(job.spec)) return [];
   return awaitsDependencies(job.spec, statusOf(job)) ? dependencyNames(job.spec) : [];
 }
 
-/** A job that is being deleted does not count, since its successor may be about to be applied. */
+/** Looks up a job by name. A job that is being deleted is ignored, since it may be about to be applied again. */
 function existingJob({ jobs, identity }: Observed, name: string): StoredJob | undefined {
   const stored = jobs.get(`${identity.namespace}/${name}`);
   return stored?.metadata.deletionTimestamp ? undefined : stored;

@@ -74,14 +74,14 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
   }
 }
 
-/** For an object whose name is derived from the job's UID, so that an existing one is the job's own. */
+/** Creates an object unless it exists. Its name must derive from the job's UID, so that no other job can own it. */
 async function createOnce(kind: Resource, object: KubeObject, api: Api): Promise<void> {
   await api.create(kind, object).catch((error: unknown) => {
     if (!isAlreadyExists(error)) throw error;
   });
 }
 
-/** If the object has changed since the version in the patch, its watch event triggers another reconcile. */
+/** Applies a patch, and ignores a conflict: the change that caused the conflict triggers another reconcile. */
 async function patchIfCurrent(
   kind: Resource,
   namespace: string,

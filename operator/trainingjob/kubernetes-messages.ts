@@ -10,11 +10,11 @@ export interface SchedulingFailure {
   message: string;
   /** Resources of which some node has too little free, such as `nvidia.com/gpu`. */
   insufficient: string[];
-  /** Other pods use up something else: a node's pod slots, claimed devices or host ports, or an anti-affinity. */
+  /** Whether other pods are in the way: they use up pod slots, claimed devices or host ports, or an anti-affinity. */
   hasOtherConflict: boolean;
   /** Nodes that suit the pod are in use, so it may fit once other pods end. */
   isContended: boolean;
-  /** Nodes were examined and rejected. Otherwise the cause is the pod's gang or its volume claims. */
+  /** Whether the scheduler examined and rejected nodes. If not, the cause is the pod's gang or its volume claims. */
   blamesNodes: boolean;
   /** Only the rest of the pod's gang is missing, so the pod itself may fit. */
   blamesGang: boolean;
@@ -102,17 +102,17 @@ export function isPullError(reason: string | undefined): boolean {
   return reason === 'ErrImagePull' || reason === 'ImagePullBackOff';
 }
 
-/** The kubelet had no room for the pod, was short of disk or memory, or was shutting down. */
+/** Whether the kubelet rejected the pod because it had no room, was short of disk or memory, or was shutting down. */
 export function isRejectedByNode({ status }: Pod): boolean {
   return /^(OutOf|NodeShutdown)/.test(status?.reason ?? '') || /node had condition/.test(status?.message ?? '');
 }
 
-/** The kubelet's admission failed. After a restart, a kubelet admits its running pods again. */
+/** Whether the kubelet refused to admit the pod. A restarted kubelet also checks its running pods again. */
 export function hasFailedAdmission({ status }: Pod): boolean {
   return /^(OutOf|NodeAffinity$|UnexpectedAdmissionError$|TaintToleration$)/.test(status?.reason ?? '');
 }
 
-/** How containerd and the kubelet, respectively, report a container that vanished, as it does in a reboot. */
+/** Whether the container vanished, as in a reboot. The two forms are containerd's and the kubelet's. */
 export function hasVanished({ exitCode, reason }: Terminated): boolean {
   return (exitCode === 255 && reason === 'Unknown') || reason === 'ContainerStatusUnknown';
 }
@@ -168,7 +168,7 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  // Some nodes suit the pod, so the taints and labels of the other node pools do not matter.
+  // This entry comes first: if some nodes suit the pod, the taints and labels of other node pools do not matter.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
   // Kubernetes itself taints nodes that are down, and pods must not tolerate that.
   [

@@ -152,7 +152,7 @@ function known(value: number | string | undefined): Sample[] {
 function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
-  // Running became false when the last attempt ended, Suspended when the job was resumed.
+  // The wait began at the latest of these transitions: an attempt's end, a resume, or the dependencies' success.
   const types = ['Running', 'Suspended', 'DependenciesMet'] as const;
   const times = types.flatMap((type) => changedMs(status, type) ?? []);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;

@@ -42,9 +42,9 @@ interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
-  /** Whether they match poorly. */
+  /** Whether the initial weights match the model poorly. */
   isPoorMatch: boolean;
-  /** What became of the rows of each text dataset. */
+  /** Messages on how the rows of each text dataset were used. */
   data?: readonly string[] | undefined;
   straggler: WorkerReport['straggler'];
   warnings: readonly ReportedWarning[];
@@ -66,9 +66,9 @@ export interface Observed {
   written: object;
   /** Worker pods of all attempts that this job owns (matched by UID). */
   pods: Pod[];
-  /** Its other pods. See elastic/standby.ts. */
+  /** The job's standby pods. See elastic/standby.ts. */
   standby: Pod[];
-  /** See elastic/reservations.ts. */
+  /** The pods that hold the job's nodes during a resize. See elastic/reservations.ts. */
   reservations: Pod[];
   /** The pods that a deleted job of the same name has left. */
   orphans: Pod[];
@@ -79,9 +79,9 @@ export interface Observed {
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
   podsOf: (other: StoredJob) => Pod[];
-  /** Undefined if the operator may not list them. */
+  /** Undefined if the operator may not list nodes. */
   nodes: Cache<Node> | undefined;
-  /** Empty or undefined if the operator may not list them. Indexed by `claimKeyOf`. */
+  /** Empty or undefined if the operator may not list volumes. Indexed by `claimKeyOf`. */
   volumes: Cache<PersistentVolume> | undefined;
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
@@ -90,9 +90,9 @@ export interface Observed {
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
-  /** Of the workers that the operator has asked in this attempt. */
+  /** The answers of the workers that the operator has polled in this attempt. */
   testimonies: readonly Testimony[];
-  /** The attempt that created the last pod of rank 0 that was seen to succeed, even if it is gone by now. */
+  /** If a pod of rank 0 was seen to succeed, the attempt that created that pod. The pod may be gone by now. */
   succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;

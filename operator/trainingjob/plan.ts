@@ -40,9 +40,9 @@ interface Planning {
   settings: PlanSettings;
 }
 
-/** A stage amends the plan of those before it, or replaces it. */
+/** A stage amends or replaces the plan that the earlier stages have made. */
 interface Stage {
-  /** By default, it applies in every state. */
+  /** The states in which the stage applies. Defaults to all states. */
   states?: readonly JobState[];
   amend: (plan: Plan, planning: Planning) => Plan;
 }
@@ -78,10 +78,10 @@ const stages: Readonly<Record<string, Stage>> = {
   image: { amend: recordImage },
 };
 
-/** These run after {@link stages}, and also for a job that cannot run. */
+/** These stages run after {@link stages}, and also for a job that cannot run. */
 const cleanupStages = [keepOutcome, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
 
-/** These stages follow the plan's actions, and change only the status and the events. */
+/** These stages run after the plan's actions were executed, and change only the status and the events. */
 const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];
 
 /**
@@ -165,7 +165,7 @@ function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
 }
 
-/** `hayate export` reads the job's volume with its image, also after its pods are gone. */
+/** Records the worker image, with which `hayate export` reads the job's volume even after the job's pods are gone. */
 function recordImage(plan: Plan, { observed, job, settings }: Planning): Plan {
   const { attempt = 0, workerImage } = plan.status;
   const isCurrent = workerImage !== undefined && attempt === observed.status.attempt;
@@ -181,7 +181,7 @@ function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
   return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
 }
 
-/** `since` stays while the job waits for the same thing. */
+/** Writes the plan's wait to `status.waiting`. Its `since` is kept while the job waits for the same thing. */
 function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): Plan {
   if (deleting) return plan;
   const { wait } = plan;
@@ -193,7 +193,7 @@ function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): 
   return 'leftMs' in wait && wait.leftMs > 0 ? waking(reported, wait.leftMs) : reported;
 }
 
-/** The wait for other jobs is not counted, because it says nothing about the cluster. */
+/** Updates the goodput. Time spent waiting for dependencies is left out, because it says nothing about the cluster. */
 function countGoodput(observed: Observed, plan: Plan): Plan {
   if (awaitsDependencies(observed.stored.spec, observed.status)) return plan;
   return { ...plan, status: withGoodput(observed, plan.status) };

@@ -12,7 +12,7 @@ import { hasCurrentConfig } from './spec-change.ts';
  * Decides which pods the next attempt replaces. A result of undefined means that it recreates the group.
  */
 
-/** Failures that keep interrupting a recovery may be caused by a survivor. */
+/** After more failures during one recovery, all pods are recreated, because a survivor may be causing the failures. */
 const maxConsecutiveFailures = 2;
 
 /** These causes do not identify a faulty pod. */
@@ -44,11 +44,11 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
-  // No survivor causes an outage or an unfit node, and the survivors have the snapshot.
+  // Outages and unfit nodes do not count: no survivor causes them, and recreating survivors would lose the snapshot.
   const failures = earlierFailures + (isOfOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
-  // Survivors name only one rank of a node that is lost or cut off, long before Kubernetes notices it.
+  // Replace all pods of a node that seems cut off. Survivors name only one of its ranks, and Kubernetes notices late.
   const isCutOff = cause.node !== undefined && (cause.class === 'unresponsive' || isLinkDown);
   const isNodeSuspect = isCutOff && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
@@ -79,7 +79,7 @@ function isPending(status: TrainingJobStatus): boolean {
   return replacedIn(status.recovery, (status.attempt ?? 0) + 1).length > 0 && !isTrue(status, 'Suspended');
 }
 
-/** Also replaces pods that have not started, because their config lists the survivors of an earlier failure. */
+/** Keeps the running pods and replaces all others, even unstarted ones, whose config lists outdated survivors. */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
   if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;

@@ -16,7 +16,7 @@ import { completeStatus } from './status/status.ts';
  */
 const quotaRetryMs = 30_000;
 
-/** The work queue's backoff grows to five minutes, which would outlast most outages of a webhook. */
+/** Retry interval during an outage. The work queue's backoff grows to five minutes, and would outlast most outages. */
 const outageRetryMs = 10_000;
 /** A conflict or a timeout is reported once the retries have failed for this long. */
 const transientMs = 5000;

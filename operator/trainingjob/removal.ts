@@ -29,7 +29,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
-    // A second deletion shortens the grace period, until whose end the pod holds its quota and its volumes.
+    // Delete a pod again to shorten a useless grace period, during which the pod would hold its quota and volumes.
     const grace = graceSeconds(observed, pod);
     const isGraceUseless = hasSilentKubelet(pod, observed.nodes) || !hasRun(pod);
     if (deletionTimestamp === undefined || (isGraceUseless && (grace ?? Infinity) < deletionGracePeriodSeconds)) {
@@ -43,7 +43,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
       removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
     if (leftMs <= 0) continue;
-    // New pods stop waiting for the pod, then it is reported, and then it is force-deleted.
+    // Requeue at the next of three moments: new pods stop waiting, the pod is reported, the pod is force-deleted.
     const nextMs = Math.min(...[1 - overdueMs, confirmationMs + 1 - overdueMs, leftMs].filter((ms) => ms > 0));
     removal.requeueAfterMs = Math.min(removal.requeueAfterMs ?? Infinity, nextMs);
   }
@@ -52,7 +52,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
 
 export const isTerminating = ({ metadata }: Pod) => metadata.deletionTimestamp !== undefined;
 
-/** The garbage collector deletes the pods of a deleted job, but leaves those on a lost node with their volumes. */
+/** Force-deletes a deleted job's pods that are stuck on a lost node, where they would keep holding their volumes. */
 export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   const terminating = observed.orphans.filter(isTerminating);
   if (observed.job === undefined || terminating.length === 0) return plan;
@@ -75,7 +75,7 @@ export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: 
 /** A kubelet kills a worker at the end of its grace period, and takes some seconds to confirm that. */
 const confirmationMs = 10_000;
 
-/** A pod on a lost node is expected to stay, and holds nothing that new pods need but its volumes. */
+/** Whether a pod that is stuck terminating may block new pods. A pod on a lost node blocks them only by its volumes. */
 function mayBlock({ nodes }: Observed, pod: Pod): boolean {
   const hasClaim = pod.spec.volumes?.some(({ persistentVolumeClaim }) => persistentVolumeClaim !== undefined) === true;
   return hasClaim || !hasSilentKubelet(pod, nodes);
@@ -83,12 +83,12 @@ function mayBlock({ nodes }: Observed, pod: Pod): boolean {
 
 /** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
 const shortGraceSeconds = 5;
-/** Zero would remove a pod before its kubelet has freed its devices, and the kubelet would reject the next one. */
+/** With a grace period of zero, the pod would vanish before its devices are free, and the next pod be rejected. */
 const minGraceSeconds = 1;
-/** The default of Kubernetes. */
+/** Kubernetes' default grace period. */
 const usualGraceSeconds = 30;
 
-/** The grace period for deleting a pod, if the pod's own would only delay the restart. */
+/** A shorter grace period for deleting a pod whose own period would only delay the restart. Otherwise undefined. */
 function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
   const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
@@ -96,8 +96,8 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   // Neither a crash nor a lost node leaves a checkpoint to save.
   const hasCrashed = failure !== undefined && !isStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
-  // A container that is just starting has nothing to save either, and loses its SIGTERM.
-  // Without access to Nodes, any worker that does not train may be on a lost one.
+  // A starting container has nothing to save either, and misses its SIGTERM. Without access to Nodes, a worker that is
+  // not ready may be on a lost node, so it gets no long grace period.
   const containers = pod.status?.containerStatuses ?? [];
   const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));
   return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;

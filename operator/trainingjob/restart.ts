@@ -177,7 +177,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
-  // Log lines do not explain a signal. A single line may be the node's explanation.
+  // The log does not explain a signal, so omit it. Keep a single line, which may be the node's own explanation.
   const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
@@ -225,8 +225,8 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
 ]);
 
 /**
- * Pod conditions that Kubernetes and Kueue, respectively, set before they evict or preempt a pod. With the last one,
- * Kueue fails a pending pod that it had pinned to a node that is now drained or lost.
+ * Kubernetes sets the first of these pod conditions before it evicts or preempts a pod, and Kueue the second. With the
+ * third, Kueue fails a pending pod that it had pinned to a node that is now drained or lost.
  */
 const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget', 'TerminatedByKueue'];
 
@@ -268,7 +268,7 @@ function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }:
   return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
-/** The kubelet may report the worker's exit before the pod's reason. */
+/** Also compares the times, because the kubelet may report the worker's exit before the reason DeadlineExceeded. */
 function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
   const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
   return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
@@ -324,7 +324,7 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   return `ImagePullBackOff: check that the image ${stuck.image} exists and that the nodes may pull it (imagePullSecrets)`;
 }
 
-/** Any waiting reason but those of a normal start. */
+/** Describes the first container that waits for a reason that is not part of a normal start. */
 function otherWaitingProblem({ status }: Pod): string | undefined {
   const waiting = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]
     .flatMap(({ state }) => state?.waiting ?? [])
@@ -339,7 +339,7 @@ function explained({ reason = '', message = '' }: { reason?: string; message?: s
 /** {@link causeDistances}, extended with the classes that only the operator detects. */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
-  // The deletion of one pod makes all workers stop as `terminated`, and they may be seen first.
+  // Deleting one pod makes all workers stop as `terminated`. The deletion outranks those exits, even if seen later.
   podDeleted: 0.5,
   exitCodeUnknown: 1,
   startupTimeout: 1,

@@ -29,7 +29,7 @@ export function specChangeEvents({ status, identity }: Observed, job: Job, worke
   if (worker === undefined) return [];
   const before = settingsOf(worker);
   const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));
-  // Another operator version may have created the pod.
+  // Ignore the version, because another operator version may have created the pod.
   const { version: _, ...comparable } = before;
   const changed = Object.keys(comparable).filter(
     (name) => name in now && JSON.stringify(before[name]) !== JSON.stringify(now[name]),

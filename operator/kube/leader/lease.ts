@@ -17,7 +17,7 @@ export interface Lease extends KubeObject {
 /** The latest lease version that a replica has observed, and when it first observed it. */
 export interface ObservedLease {
   lease: Lease;
-  /** On the replica's own monotonic clock: clocks of different machines are never compared. */
+  /** The time on the replica's own monotonic clock. Clocks of different machines are never compared. */
   monotonicMs: number;
 }
 

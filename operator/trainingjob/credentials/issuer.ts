@@ -10,7 +10,7 @@ import { generateCredentials } from './certificate.ts';
 /** Provides each job with a Secret, using only the `create` verb. See docs/design/operator-and-recovery.md. */
 export class CredentialsIssuer {
   readonly #api: Pick<KubeClient, 'create'>;
-  /** By job key. A retry after a lost response or a status conflict must not create another Secret. */
+  /** Credentials by job key, kept so that a retry after a lost response or a conflict creates no second Secret. */
   readonly #generated = new Map<string, { uid: string; attempt: number; credentials: Credentials }>();
 
   constructor(api: Pick<KubeClient, 'create'>) {
@@ -44,7 +44,7 @@ export class CredentialsIssuer {
       await this.#api.create(secretResource, probe, { dryRun: 'All' });
       return true;
     } catch (error) {
-      // Admission runs before the name check, so a full quota hides AlreadyExists. It must not block a restart.
+      // Assume that the Secret exists. A full quota is reported before AlreadyExists, and must not block a restart.
       if (error instanceof ApiError && !error.retryable) return false;
       throw error;
     }

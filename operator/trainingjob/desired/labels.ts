@@ -16,7 +16,7 @@ export interface Job {
   spec: TrainingJobSpec;
   /** The full size of an elastic job, whose `spec.workers.replicas` is its current size. See `atCurrentSize`. */
   maxReplicas?: number;
-  /** Stands in for an unset `spec.memory.budget`. See `withLoweredBudget`. */
+  /** The budget that the operator uses if `spec.memory.budget` is unset. See `withLoweredBudget`. */
   loweredBudget?: string;
   /** See `PlanSettings.hasSharedVolume`. */
   hasSharedVolume?: boolean | undefined;
@@ -43,7 +43,7 @@ export function isStandby({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
 }
 
-/** See elastic/reservations.ts. */
+/** Labels of the pods that hold a job's nodes during a resize. See elastic/reservations.ts. */
 export const reservationLabels = { 'app.kubernetes.io/component': 'reservation', [managedBy.label]: managedBy.value };
 
 export function isReservation({ metadata }: Pod): boolean {

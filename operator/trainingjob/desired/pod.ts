@@ -22,7 +22,7 @@ export function podName(job: Pick<Job, 'name'>, index: number, attempt: number):
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** An elastic job stops its workers to grow, and must not lose the checkpoint of a large model in doing so. */
+/** The default grace period of an elastic job. It stops its workers to grow, and a large checkpoint takes minutes. */
 const elasticGraceSeconds = 600;
 
 type ForRank0 = Pick<WorkerConfig, 'reached'>;

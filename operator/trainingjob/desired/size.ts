@@ -18,7 +18,7 @@ export function atCurrentSize(job: Job, { elastic }: TrainingJobStatus): Job {
   const { minReplicas: min, replicas: max } = job.spec.workers;
   if (min === undefined) return job;
   const sizes = usableSizes(min, max, elastic?.excluded);
-  // The spec may have changed during a suspension that the operator has missed.
+  // The recorded size may be unusable if the spec changed during a suspension that the operator missed.
   const replicas = sizes.find((size) => size === elastic?.replicas) ?? max;
   const workers = { ...job.spec.workers, replicas, minReplicas: sizes[0]! };
   return { ...job, maxReplicas: max, spec: { ...job.spec, workers } };

@@ -5,23 +5,23 @@ export interface SizeFacts {
   replicas: number;
   /** The usable sizes, in ascending order. The last is the full size. */
   sizes: readonly number[];
-  /** The number of pods in an admission of Kueue that the job has not used yet. */
+  /** The number of pods that Kueue has admitted, if the job has not started on that admission yet. */
   admitted?: number | undefined;
-  /** The workers that have a node, if the others cannot get one. */
+  /** The number of workers that have a node. Set only if the other workers cannot get a node. */
   placed?: number | undefined;
-  /** How many more workers there is room for, while the job trains and could save a checkpoint. */
+  /** How many more workers would fit. Zero unless the job trains and could save a checkpoint. */
   spare?: number | undefined;
-  /** How long a job may hold nodes on which it cannot train, while an autoscaler may be adding the others. */
+  /** How long a job may hold too few nodes to train on, while an autoscaler may be adding the missing nodes. */
   holdMs: number;
   /** How long the job took to start and restore its state, which is the price of a resize. Undefined if unknown. */
   startupMs: number | undefined;
   /** How long the job had been starting when it first failed. Undefined if it simply waits for its first nodes. */
   abortedStartMs: number | undefined;
-  /** Growths of the last hours, including those that did not get their workers. */
+  /** How often the job has tried to grow in the last hours, whether or not it got the workers. */
   recentGrowths: number;
-  /** Older jobs in Kueue that may want the same nodes. */
+  /** The number of older jobs in Kueue that also wait to grow, and so may want the same nodes. */
   olderRivals: number;
-  /** Attempts that have ended with an eviction or a lost node. */
+  /** The number of recent attempts that ended with an eviction or a lost node. */
   recentDisruptions: number;
 }
 
@@ -56,17 +56,18 @@ export function decideSize(facts: SizeFacts): SizeDecision {
   return change('Spare', reachable, growthDelayMs(facts));
 }
 
-/** The largest usable size below an excluded one, else the smallest. */
+/** The size to use in place of an excluded size: the largest usable size below it, or else the smallest usable size. */
 export function sizeInsteadOf(excluded: number, sizes: readonly number[]): number {
   return sizes.findLast((size) => size < excluded) ?? sizes[0]!;
 }
 
 /**
- * A shrink that turns out to be needless costs one more start, for the growth. Most shortages last, so the job waits
- * for a quarter of that. Each further disruption halves the delay, or the job would keep waiting for a node that flaps.
+ * How long a job waits for missing workers before it shrinks. A needless shrink costs one more start, to grow back.
+ * Most shortages last, so the job waits for only a quarter of its startup time. Each further disruption halves the
+ * delay, so that the job does not keep waiting for a flapping node.
  */
 function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
-  // An aborted start includes the wait for nodes, so it cannot justify more than the usual patience.
+  // An aborted start includes the wait for nodes, so the delay derived from it is capped at `usualPatienceMs`.
   const priceMs = startupMs ?? Math.min(abortedStartMs, 4 * usualPatienceMs);
   const wantedMs = Math.max(shortPatienceMs, priceMs / 4);
   const patienceMs = Math.min(wantedMs, holdMs / 2);
@@ -76,7 +77,7 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
 
 /** Each recent growth doubles the delay, so a flapping node takes an ever smaller share of the training time. */
 function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderRivals }: SizeFacts): number {
-  // Rivals see a new node at the same moment, and must see each other's decision.
+  // Jobs see a new node at the same moment, so they decide in order of age, each seeing the earlier decisions.
   const turnMs = olderRivals * minPatienceMs;
   return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths + turnMs;
 }

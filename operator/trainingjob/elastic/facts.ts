@@ -21,7 +21,7 @@ import type { SizeFacts } from './decide.ts';
 const growthWindowMs = 3 * 3_600_000;
 /** Each disruption within this time shortens the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
-/** A growth that takes longer no longer keeps other jobs from growing. */
+/** A job that is growing keeps other jobs from growing for at most this long. */
 const maxGrowthMs = 900_000;
 
 export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
@@ -37,7 +37,7 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   // A growth that got none of its workers is recorded with equal sizes, such as 3 → 3.
   const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
-  // A partially scheduled job releases its nodes after this time, so it has to shrink before.
+  // A partially scheduled job releases its nodes after this time, so the job has to shrink earlier.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
   const rivals = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
@@ -56,7 +56,7 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   };
 }
 
-/** Rank 0 measures its start from that of its process. Before its first step, only a running job knows the time. */
+/** The job's startup time: as rank 0 measured it up to its first step, or else until all workers were ready. */
 function startupMsOf(status: TrainingJobStatus): number | undefined {
   const phases = status.progress?.timeToFirstStep;
   if (phases !== undefined) return 1000 * Object.values(phases).reduce((sum, seconds) => sum + Number(seconds), 0);
@@ -68,7 +68,7 @@ function startupMsOf(status: TrainingJobStatus): number | undefined {
 
 function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): number | undefined {
   const first = failures?.at(-1);
-  // The loss of a node is noticed late.
+  // Subtract the time that Kubernetes takes to notice a lost node.
   return first && (Date.parse(first.time) - nodeVerdictMs - Date.parse(startTime) || 0);
 }
 
@@ -94,7 +94,7 @@ function placedWorkers(observed: Observed, size: number): number | undefined {
   const isCreatingPods = members.length < size && conditionOf(status, 'Running')?.reason !== 'QuotaExceeded';
   if (isCreatingPods) return undefined;
 
-  // A rank 0 that has survived with the only checkpoints keeps waiting for the other workers.
+  // Do not shrink while a surviving rank 0 holds the only checkpoints, because a resize would delete its pod.
   const isSurvivingRank0 = (pod: Pod) => indexOf(pod) === 0 && attemptOf(pod) !== status.attempt && !isLost(pod);
   if (hasEphemeralCheckpoints(status) && members.some(isSurvivingRank0)) return undefined;
 
@@ -126,12 +126,12 @@ function isReasonToShrink(pod: Pod, observed: Observed): boolean {
   return !isPinnedByKueue;
 }
 
-/** The last step is done, though the job may still validate and export its model. */
+/** Whether the last step is done. The job may still be validating and exporting its model. */
 export function isFinishing({ workers, progress }: TrainingJobStatus): boolean {
   return Boolean(workers?.succeeded) || (progress !== undefined && progress.step >= progress.totalSteps);
 }
 
-/** Growing restarts all workers from the checkpoint that they save. */
+/** Whether the job may grow. Growing restarts all workers from a checkpoint, which must outlive their pods. */
 export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
@@ -139,9 +139,9 @@ export function canGrow(status: TrainingJobStatus): boolean {
 /** How many workers the job may try to add. Without Kueue, each standby pod that runs has proven room for one. */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
   const { status, pods, standby, nodes, testimonies } = observed;
-  // The workers could not save their checkpoint.
+  // Do not grow while the workers may be unable to save their checkpoint.
   if (isTrue(status, 'CheckpointOverdue') || testimonies.some(({ outage }) => outage !== undefined)) return 0;
-  // The job could not return to a node that is cordoned or lost.
+  // Do not grow while a worker is on a cordoned or lost node, since its new pod could not return to that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;
   // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
@@ -182,7 +182,7 @@ export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[
   return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 
-/** What a failure says about the size at which it happened. Fewer workers need more memory each. */
+/** The sizes that a failure rules out. A lack of memory also rules out smaller sizes, which need more per worker. */
 export function exclusionAfter({ class: kind, reason, message }: Failure, replicas: number): ExcludedSize | undefined {
   const lacksMemory =
     ['outOfMemory', 'memoryPlanInfeasible'].includes(kind) || ['OOMKilled', 'MemoryBudget'].includes(reason);

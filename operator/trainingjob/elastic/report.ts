@@ -9,7 +9,7 @@ import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
-/** Shows the size against the full one. A job without standby pods also records the capacity that it has to exceed. */
+/** Reports the current and full size. A reduced job without standby pods also records its nodes' capacity. */
 export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic, workers } = plan.status;
   if (elastic === undefined) return plan;
@@ -30,7 +30,7 @@ export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan
   return withSizeCondition(observed, job, { ...plan, status }, message);
 }
 
-/** A finished job no longer grows. */
+/** Reports the size with which a finished job ended. */
 export function withFinalSize(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined) return plan;

@@ -18,12 +18,12 @@ import { attemptOf, indexOf, workerContainer } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
-/** Marks a pod that has a reservation. Those of other jobs admit it, since two jobs on one node may resize at once. */
+/** Marks a pod with a reserved node. No reservation repels such a pod, as two jobs may resize on one node at once. */
 const successorLabel = 'hayate.dev/reserved';
 /** How long the new pods have to get their nodes, once the old ones are gone. */
 const handoverSeconds = 60;
 
-/** The reservation that `attempt` leaves for worker `index` of the next attempt. */
+/** The name of the reservation that `attempt` leaves for worker `index` of the next attempt. */
 const nameOf = (job: string, index: number, attempt: number) => `${job}-r${index}-a${attempt}`;
 
 /** Adds the reservations to a plan that resizes the job, before it deletes any pod. */
@@ -57,7 +57,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const matchExpressions = [
     { key: labels.job, operator: 'NotIn', values: [job] },
     { key: successorLabel, operator: 'DoesNotExist' },
-    // Only the pods of DaemonSets have this label. The node may need them, and they cannot go elsewhere.
+    // Do not repel DaemonSet pods, which alone have this label. The node may need them, and they cannot go elsewhere.
     { key: 'pod-template-generation', operator: 'DoesNotExist' },
   ];
   const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
@@ -67,7 +67,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
     metadata: {
       name: nameOf(job, index, attempt),
       namespace: metadata.namespace,
-      // The template may have an anti-affinity to the labels that name the job.
+      // Omit the labels that name the job, because the pod template may have an anti-affinity to them.
       labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
       ownerReferences: metadata.ownerReferences,
     },
@@ -75,7 +75,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
       ...inherited,
       automountServiceAccountToken: false,
       terminationGracePeriodSeconds: 0,
-      // The node becomes free even if the operator is down.
+      // The deadline frees the node even if the operator is down.
       activeDeadlineSeconds: 3600,
       affinity: { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [repulsion] } },
       containers: [container],

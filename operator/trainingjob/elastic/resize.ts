@@ -35,7 +35,7 @@ import {
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
-/** The limit of the CRD for the message of a resize. */
+/** The CRD's limit on the length of a resize's message. */
 const maxMessageLength = 1024;
 
 /** Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size. */
@@ -53,14 +53,14 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
   const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
-  // A job that would release its pods, because it cannot get them all, continues on them instead.
+  // A job that is about to release its pods, because it cannot get all of them, shrinks to those pods instead.
   const releasesPods = endsAttempt && hasGivenUp(plan.status);
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
   // Any other end of the attempt or the job takes precedence over a resize.
   if (endsAttempt || isFinished(plan.status)) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
-  // The name includes the size, so that the delay starts again when the target changes, but not when its length does.
+  // The timer's name includes the target size, so a new target restarts the delay, but a new `afterMs` does not.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const delayLeftMs = decision.afterMs + observed.timeLeft(timer, 0);
   const settlingMs = decision.state === 'Short' ? nodesSettleInMs(observed, decision) : 0;
@@ -70,8 +70,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 }
 
 /**
- * A job in a queue does not shrink before the scheduler has tried a new node. It would record a capacity that includes
- * the node, and so never grow onto it.
+ * How long a job in Kueue still waits before it shrinks, so that the scheduler can try a newly added node. Otherwise
+ * the job would record a capacity that includes that node, and never grow onto it.
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
@@ -84,7 +84,7 @@ export function isShrinking(observed: Observed): boolean {
   return job?.maxReplicas !== undefined && decideSize(sizeFacts(observed, job)).state === 'Short';
 }
 
-/** A suspension forgets the size and the excluded ones, since the spec may change. */
+/** Resets a suspended job to its full size and forgets the excluded sizes, since the spec may change meanwhile. */
 function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined || isFinished(plan.status)) return plan;
@@ -95,7 +95,7 @@ function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   return withSizeReported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
 }
 
-/** The current size, if it is a reduced one and has caused the failure to which `plan` reacts. */
+/** Returns an exclusion of the current size if the job runs below its full size and has just failed because of that. */
 function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan): ExcludedSize | undefined {
   const { replicas } = job.spec.workers;
   const latest = planned.failures?.[0];
@@ -143,8 +143,9 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
 }
 
 /**
- * Amends a resize whose reservations the API server has refused. A growth is cancelled, and counts as one that got no
- * workers. A job that cannot train at its size has nothing to lose, and Kueue's webhook may refuse any reservation.
+ * Amends a resize whose reservations the API server has refused. A growth is cancelled and recorded as having got no
+ * workers. Any other resize proceeds, since the job cannot train at its current size. So does a resize under Kueue,
+ * whose webhook may refuse every reservation.
  */
 export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
   const { status, nowMs } = observed;

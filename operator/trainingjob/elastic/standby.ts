@@ -37,7 +37,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   return { ...plan, actions: [...plan.actions, ...creations] };
 }
 
-/** Standby pods outlast the end of their attempt, so that no other pod takes their nodes before the next one starts. */
+/** Deletes stale standby pods. They stay until the next attempt starts, so that no other pod takes their nodes. */
 export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;
@@ -77,7 +77,7 @@ export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic } };
 }
 
-/** Kueue allows no pod beyond a job's admission. */
+/** A job in Kueue has no standby pods, because Kueue allows no pod beyond the job's admission. */
 function wantsStandbyPods({ status }: Observed, { spec, maxReplicas }: Job): boolean {
   const isPaused = status.elastic?.standbyReleaseTime !== undefined;
   const hasStepsLeft = !isFinished(status) && !isFinishing(status) && !spec.suspend;

@@ -10,15 +10,15 @@ type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 
 const avoidForMs = 3_600_000;
 
-/** Reason of the restart after which avoidance is only a preference. */
+/** The reason of a restart after which the job merely prefers other nodes to the avoided ones. */
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
- * Whether a failure counts against its node. It does so only if the other workers did the same thing and did not fail.
- * That rules out the storage, data sources and whatever else only some ranks use, or use at different times.
+ * Whether a failure counts against its node. A failure counts only if the other workers did the same work without
+ * failing. Storage and data failures never count, because ranks use those services differently or at different times.
  */
 function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
-  // A lack of memory is answered with a smaller plan or more workers.
+  // Running out of memory is not the node's fault. The job gets a smaller plan or more workers instead.
   return node !== undefined && comparable.has(kind) && reason !== 'OOMKilled';
 }
 
@@ -41,7 +41,7 @@ function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Fa
 
 /** Nodes for the next attempt to avoid: those with a device fault or two other failures in the last hour. */
 export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  // A pinned pod bypasses the scheduler, and the kubelet would reject its affinity.
+  // A template with `nodeName` avoids no node: its pods bypass the scheduler, and the kubelet would reject them.
   if (spec.workers.template.spec?.['nodeName']) return undefined;
   const recent = recentFailures(status, nowMs);
   const suspects = recent.filter(countsAgainstNode);
@@ -59,8 +59,8 @@ const uncompared: ReadonlySet<string> = new Set<CauseClass>([
 ]);
 
 /**
- * Nodes on which something failed that no other node has tried. New pods merely prefer other nodes, so the job neither
- * waits nor shrinks for them.
+ * Nodes with a recent image, storage or data failure, which may or may not be the node's fault. New pods merely prefer
+ * other nodes, so the job neither waits nor shrinks because of these nodes.
  */
 export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
   const failures = recentFailures(status, nowMs).filter((each) => uncompared.has(each.class));
@@ -69,8 +69,8 @@ export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedN
 }
 
 /**
- * A missing engine is a fault of either the image or the node. One retry tells them apart, if the job's pods show that
- * another node exists.
+ * Whether to retry a missing engine on another node, which shows whether the image or the node is at fault. The job
+ * retries once, and only if its pods show that another node exists.
  */
 export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pods: readonly Pod[]): boolean {
   if (cause.class !== 'engineMissing' || status.failures?.[0]?.class === 'engineMissing') return false;

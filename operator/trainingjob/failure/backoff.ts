@@ -4,7 +4,7 @@ import { isOfOutage } from '../restart.ts';
 import { isOfLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
-/** A replacement may be scheduled on a dead node before Kubernetes has noticed, so one loss can end two attempts. */
+/** So many losses of one node cause no backoff. A replacement may land on a dead node, so one loss can count twice. */
 const maxFreeLosses = 2;
 
 /** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
@@ -15,8 +15,8 @@ export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst:
 
 /**
  * Backoff after the k-th consecutive failure: none for k = 1, then initialSeconds · factor^(k−2), capped at maxSeconds.
- * k resets after an attempt has run for resetAfterSeconds. Waiting does not help after the loss of a node, so that is
- * no part of k, unless the job keeps returning to the node, as it does if its template tolerates all taints.
+ * k resets after an attempt has run for resetAfterSeconds. A lost node does not increase k, since waiting would not
+ * help, unless the job keeps returning to that node, as it does if its template tolerates all taints.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
@@ -31,7 +31,7 @@ export function delaySeconds(
       seconds = 0;
       continue;
     }
-    // A longer backoff would free the worker's node for that long, and delay the end of the outage.
+    // An outage gets the shortest backoff. A longer one would leave the node to other pods, and delay the recovery.
     if (isOfOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;

@@ -19,12 +19,12 @@ export interface NodeLoss {
 /** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
 export const nodeVerdictMs = 60_000;
 
-/** The cloud controller and the administrator, respectively, taint a machine that is turned off. */
+/** The taints that the cloud controller and an administrator, respectively, put on a machine that is turned off. */
 const shutdownTaints = ['node.cloudprovider.kubernetes.io/shutdown', 'node.kubernetes.io/out-of-service'];
 
 /**
- * Undefined if the node is up, or if the operator may not list nodes.
- * @param sinceMs also reports a node that is up, if its readiness has changed after this time
+ * Why a node is lost. Undefined if the node is up, or if the operator may not list nodes.
+ * @param sinceMs a ready node counts as restarted if its readiness has changed after this time
  */
 export function lossOfNode(
   nodes: Cache<Node> | undefined,
@@ -57,19 +57,19 @@ function restartOf(name = 'unknown'): NodeLoss {
 export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
   const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
   if (nodes !== undefined) {
-    // A template may name a node that has never existed.
+    // Only a pod that has had a node can lose it. A template may name a node that has never existed.
     const hasHadNode = status?.containerStatuses !== undefined || conditionOfPod('PodScheduled')?.status === 'True';
     return hasHadNode ? lossOfNode(nodes, spec.nodeName) : undefined;
   }
-  // Without access to Nodes, only a pod that was ready tells: the node lifecycle controller clears its condition Ready,
-  // but not the readiness of its containers.
+  // Without access to Nodes, a loss shows only on a pod that was ready: the node lifecycle controller clears the pod's
+  // Ready condition, but not the readiness of its containers.
   const ready = conditionOfPod('Ready');
   const wasCleared = ready?.status === 'False' && (ready.reason ?? 'NodeNotReady') === 'NodeNotReady';
   const wasReady = status?.containerStatuses?.every((container) => container.ready) === true;
   return wasCleared && wasReady ? unreachable(spec.nodeName) : undefined;
 }
 
-/** Whether no kubelet will confirm the pod's termination. One that is shutting down still stops its pods gracefully. */
+/** Whether no kubelet will confirm the pod's termination. The kubelet of a node that is shutting down still does. */
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
@@ -112,8 +112,8 @@ export function withNodeLoss(
 }
 
 /**
- * A kubelet that returns either misses the pod's containers, or rejects the pod because the node's labels or devices
- * are not back yet. The rejection of a new pod by a steady node is a fault of that node or of the template.
+ * Whether a restart of its node ended the pod. After a restart, the kubelet either misses the pod's containers, or
+ * rejects the pod because labels or devices are not back yet. A steady node that rejects a new pod does not count.
  */
 function wasLostInRestart(pod: Pod, nodes: Cache<Node> | undefined, job: TrainingJobStatus): boolean {
   const { status, spec, metadata } = pod;

@@ -8,13 +8,13 @@ import type { Job } from '../desired/labels.ts';
 import type { Termination } from '../restart.ts';
 
 const maxRetries = 2;
-/** Budgets are shares of the failed plan, not of its budget: the plan may have been far below that. */
+/** A retry's budget is this share of the failed plan's size. The failed budget may have been far above that size. */
 const retryShare = 0.85;
-/** Of a pool that other processes have left too small, or of the plan after none fitted {@link retryShare}. */
+/** The share used of a pool that other processes have left too small, or of the plan if {@link retryShare} failed. */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
-  /** The cause to record. A refusal of the operator's own budget becomes the failure that led to it. */
+  /** The cause to record. If no plan fits the lowered budget, this is the original out-of-memory failure. */
   termination: Termination;
   /** The new `status.memoryRetries`, if that changes. The budget then changes too, so no pod can be kept. */
   retries?: MemoryRetry[];
@@ -22,7 +22,7 @@ export interface MemoryDecision {
   isRetry: boolean;
 }
 
-/** Decides on the budget after a failed attempt. Once the retries are used up, the failure policy alone applies. */
+/** Decides on the memory budget after a failed attempt. After the last retry, only the failure policy applies. */
 export function decideMemoryRetry(termination: Termination, job: Job, status: TrainingJobStatus): MemoryDecision {
   const unchanged = { termination, isRetry: false };
   if (job.spec.memory.budget !== undefined) return unchanged;
@@ -48,13 +48,13 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // One more pod is replaced before a new budget discards the survivors, which may hold the only copy of the state.
+  // A replacement pod gets a second try first. A new budget discards the survivors, which may hold the only state.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
     return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
   }
-  // A worker also compiles a plan whose estimate exceeds the budget, if it has no smaller one.
+  // Cap the size at the current budget, because a worker without a smaller plan compiles one that exceeds its budget.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
   const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
   return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
@@ -66,7 +66,7 @@ export function withLoweredBudget(job: Job, status: TrainingJobStatus): Job {
   return current === undefined ? job : { ...job, loweredBudget: current.budget };
 }
 
-/** Empty for a job that has never retried. */
+/** The MemoryBudgetLowered condition, or none for a job that has never retried. */
 export function loweredBudgetCondition(job: Job | undefined, status: TrainingJobStatus): DesiredCondition[] {
   if (job === undefined || status.memoryRetries === undefined) return [];
   const type = 'MemoryBudgetLowered';
@@ -95,7 +95,7 @@ function isFeasible({ isInfeasible }: MemoryRetry): boolean {
   return isInfeasible !== true;
 }
 
-/** A budget that suits one model, GPU or number of workers may be infeasible or needlessly slow for another. */
+/** Hashes the fields that a lowered budget depends on. It may not suit another model, GPU or number of workers. */
 function specHashOf({ spec }: Job): string {
   const { replicas, processesPerWorker, resourceName, template } = spec.workers;
   const { steps: _steps, epochs: _epochs, ...training } = spec.training;
@@ -103,7 +103,7 @@ function specHashOf({ spec }: Job): string {
   return createHash('sha256').update(JSON.stringify(inputs)).digest('hex').slice(0, 16);
 }
 
-/** Three significant digits, as a value of `memory.budget`. */
+/** Formats bytes as a value of `memory.budget`, with three significant digits. */
 function quantityOf(bytes: number): string {
   const unit = ['Gi', 'Mi'].find((each) => bytes >= parseQuantity(`1${each}`)!) ?? 'Ki';
   return `${Number((bytes / parseQuantity(`1${unit}`)!).toPrecision(3))}${unit}`;

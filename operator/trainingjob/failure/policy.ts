@@ -85,7 +85,7 @@ export function decideRestart(
   return { kind: 'restart', counted, failures, reason, message };
 }
 
-/** A full volume, or the kubelet's eviction under node pressure. */
+/** Whether the failure is a full volume, or an eviction by the kubelet under node pressure. */
 function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
   return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
@@ -144,7 +144,7 @@ export function withRecoveredBudget(status: TrainingJobStatus, afterSeconds: num
   const { restarts, checkpoint } = status;
   const running = conditionOf(status, 'Running');
   if (running?.status !== 'True' || checkpoint === undefined || !restarts?.counted) return status;
-  // The clock of rank 0's node may be ahead.
+  // Cap the checkpoint's time at the present, because the clock of rank 0's node may be ahead.
   const trainedMs = Math.min(nowMs, Date.parse(checkpoint.time)) - Date.parse(running.lastTransitionTime);
   return trainedMs < afterSeconds * 1000
     ? status

@@ -5,7 +5,7 @@ export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability
   pod: string;
   /** The worker has not answered twice in a row. */
   isSilent?: boolean | undefined;
-  /** The attempt of its report. A survivor stays in the old one until a replacement has called it. */
+  /** The attempt in the worker's report. A survivor reports the old attempt until a replacement has called it. */
   attempt?: number | undefined;
 }
 
@@ -16,7 +16,7 @@ export interface Poll {
   testimonies: readonly Testimony[];
 }
 
-/** Whether the group still trains as far as the operator knows, which it also assumes before its first poll. */
+/** Whether the group still trains as far as the operator knows. True before the first poll. */
 export function seemsToTrain(testimonies: readonly Testimony[]): boolean {
   return testimonies[0]?.isSilent !== true && testimonies.every(({ lostPeer }) => lostPeer === undefined);
 }

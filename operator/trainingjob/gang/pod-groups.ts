@@ -53,7 +53,7 @@ function allowsScheduler({ spec }: Job, name: string): boolean {
   return (pod?.['schedulerName'] ?? name) === name && !pod?.['nodeName'] && !pod?.['schedulingGroup'];
 }
 
-/** All attempts share a PodGroup. Its spec is immutable, so a rescaled job gets another one. */
+/** The PodGroup's name. All attempts share a PodGroup, but its spec is immutable, so a rescaled job gets a new name. */
 function nameOf({ name, uid }: Job, spec: object): string {
   return `${name}-${createHash('sha256').update(uid).update(JSON.stringify(spec)).digest('hex').slice(0, 10)}`;
 }

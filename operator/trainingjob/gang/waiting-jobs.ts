@@ -18,7 +18,7 @@ export function waitingJobs<T extends JobWithStatus>(jobs: Cache<T>, shortage: S
   return jobs.indexed(indexKey(shortage, namespace));
 }
 
-/** A total order, since creation timestamps have a resolution of one second. */
+/** Whether `a` is older than `b`. The key breaks ties, since creation timestamps have a resolution of one second. */
 export function isOlder(a: KubeObject, b: KubeObject): boolean {
   return `${a.metadata.creationTimestamp} ${keyOf(a)}` < `${b.metadata.creationTimestamp} ${keyOf(b)}`;
 }
@@ -27,7 +27,7 @@ export function isBackingOff(job: JobWithStatus): boolean {
   return statusOf(job)?.restarts?.nextTime !== undefined;
 }
 
-/** A queued job below its full size, which watches the nodes. */
+/** Whether the job runs below its full size without standby pods, and so waits for nodes to be added. */
 export function waitsToGrow(job: JobWithStatus): boolean {
   return statusOf(job)?.elastic?.nodeCapacity !== undefined;
 }

@@ -64,7 +64,7 @@ interface Queueing {
   image: string;
   /** The LocalQueue that the job asks for. */
   requested: string;
-  /** The LocalQueue that its Workload must be in. It is the old one while the job may not change its queue. */
+  /** The LocalQueue that the Workload must be in. This stays the old queue while the job may not change its queue. */
   queue: string;
   workload: Workload | undefined;
   policy: Policy | Problem;
@@ -172,7 +172,7 @@ function queueExists({ localQueues }: KueueCaches, job: Job, name: string): bool
   return localQueues.store.get(`${job.namespace}/${name}`) !== undefined;
 }
 
-/** A job that has started changes its queue only through a suspension, a waiting one only to an existing queue. */
+/** A started job changes its queue only through a suspension. A waiting job may move to any queue that exists. */
 function mayChangeQueue(
   { status }: Observed,
   job: Job,
@@ -183,7 +183,7 @@ function mayChangeQueue(
   if (job.spec.suspend || isOnHold(workload)) return true;
   const isEvictedForHold = trueCondition(workload, 'Evicted')?.reason === 'Stopped';
   if (hasQuota(workload)) return isEvictedForHold;
-  // A Workload would never be admitted from a queue that does not exist.
+  // A Workload may always leave a queue that does not exist, since it would never be admitted there.
   if (!queueExists(kueue, job, workload.spec.queueName)) return true;
   const hasStarted = isTrue(status, 'Restarting');
   return !hasStarted && queueExists(kueue, job, requested);
@@ -257,7 +257,7 @@ function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | und
   return { reason: 'QueueNotFound', message };
 }
 
-/** The time until a Workload that Kueue has not evaluated is a cause for concern. Zero for any other. */
+/** The time that Kueue has left to evaluate the Workload before the status warns. Zero once it is evaluated. */
 function evaluationLeftMs({ observed, workload }: Queueing): number {
   if (workload === undefined || workloadCondition(workload, 'QuotaReserved') !== undefined) return 0;
   return observed.timeLeft('evaluation', evaluationMs, Date.parse(workload.metadata.creationTimestamp ?? ''));
@@ -300,26 +300,26 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
 }
 
 /**
- * An admitted Workload gets one write per reconcile, because each names the version that it changes. That write
- * triggers the next reconcile, so the order only decides what Kueue learns first.
+ * Chooses the single write to an admitted Workload in this reconcile. A second write would conflict with the first.
+ * Each write triggers the next reconcile, so the order only decides what Kueue learns first.
  * @param placementPatch asks for other nodes, or gives back the admission
  */
 function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placementPatch: object | undefined): Action[] {
   const { observed, job } = queueing;
-  // The priority decides whether Kueue preempts the job, and where it queues it after any of the other writes.
+  // The priority comes first: it decides whether Kueue preempts the job, and where Kueue requeues it.
   const policyChange = updatePolicy(queueing);
   if (policyChange !== undefined) return policyChange;
-  // Kueue's timeout runs until it learns that the pods are ready.
+  // Readiness comes next, because Kueue's timeout runs until Kueue learns that the pods are ready.
   const readinessPatch = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
   if (readinessPatch !== undefined) return patchStatus(workload, readinessPatch);
   if (placementPatch !== undefined) return patchStatus(workload, placementPatch);
-  // Only other jobs wait for the quota that a shrunken job does not use.
+  // Surplus quota comes last, because only other jobs wait for it.
   return patchStatus(workload, reclaimSurplus(observed, job, workload));
 }
 
 /**
- * Kueue's timeout is fixed, whereas `limits.startupSeconds` is extended by progress. The pods therefore count as ready
- * as soon as each runs a container.
+ * Whether to tell Kueue that the pods are ready, which they are as soon as each runs a container. Waiting for more
+ * could exceed Kueue's timeout, which, unlike `limits.startupSeconds`, is not extended by progress.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
   if (isTrue(status, 'Running')) return true;
@@ -373,7 +373,7 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
   return isOnHold(workload) ? observed.timeLeft('queue backoff', durationMs, releasedMs) : 0;
 }
 
-/** Why Kueue must not admit the Workload yet. A hold lets other jobs pass, so a fault is no reason for one. */
+/** Why the Workload is on hold. A held Workload can be overtaken in the queue, so a worker's failure causes no hold. */
 function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
   const isBackingOff = backoffLeftMs(queueing) > 0;
@@ -381,7 +381,7 @@ function holdReasonOf(queueing: Queueing): string | undefined {
   return isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined;
 }
 
-/** While the operator cannot see the Workload, the workers that Kueue has admitted keep running, but none is added. */
+/** While the operator cannot see the Workload, admitted workers keep running, but no new pod is created. */
 function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan {
   const actions = plan.actions.filter(({ kind }) => kind !== 'createPod');
   const blocked = actions.length < plan.actions.length ? [{ type: 'Running', status: false, ...problem } as const] : [];
@@ -476,7 +476,7 @@ function patch({ metadata: { name, resourceVersion } }: Workload, body: Patch) {
   return { kind: 'patchWorkload', name, patch: { ...body, metadata: { ...body.metadata, resourceVersion } } } as const;
 }
 
-/** @param next a patch that is sent directly after this one */
+/** Patches the Workload's status. `next` is another patch, which is sent directly afterwards. */
 function patchStatus(workload: Workload, status: object | undefined, next?: Patch): Action[] {
   return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status', next }];
 }

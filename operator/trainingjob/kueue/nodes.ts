@@ -18,7 +18,7 @@ import { cannotStart, evict, pendingRequest, replaceNode } from './workload-stat
  * status by its name, which may differ. See docs/design/operator-and-recovery.md.
  */
 
-/** Kueue looks for a replacement after a second, but may choose the same node, or another that the job avoids. */
+/** How long Kueue may search for a replacement node. It answers in a second, but may choose an avoided node again. */
 const searchMs = 20_000;
 /** A pinned pod may have to wait for the pods of the node's previous user to terminate. */
 const pinnedWaitMs = 30_000;
@@ -39,9 +39,9 @@ type PlacementState =
 
 /** The Workload's `status.unhealthyNodes`. */
 interface UnhealthyNodes {
-  /** The hostnames that are listed and still need a replacement. */
+  /** The listed hostnames that still need a replacement. */
   unhealthy: string[];
-  /** The patch that removes all other entries, if there are any. */
+  /** The patch that removes the stale entries, if there are any. */
   cleanup: object | undefined;
 }
 
@@ -75,7 +75,7 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   }
 }
 
-/** The first state that applies. */
+/** Returns the first placement state that applies. */
 function placementStateOf(observed: Observed, job: Job, workload: Workload): PlacementState {
   const { status, pods, nowMs } = observed;
   if (hasGivenUp(status)) return { state: 'GivenUp' };
@@ -109,11 +109,11 @@ function withoutStaleEntries(
   { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
 ): UnhealthyNodes {
   const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
-  // An avoided node is on the list at the job's own request, and any other at that of Kueue's node controller.
+  // The job itself lists the nodes that it avoids. Kueue's node controller has listed all other nodes.
   const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
   const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
   const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
-  // Kueue uses server-side apply, which does not remove the entries of other writers.
+  // The operator removes stale entries itself, because Kueue's server-side apply keeps those of other writers.
   const hasStaleEntries = unhealthy.length < listed.length;
   const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
   return { unhealthy, cleanup };
@@ -161,12 +161,12 @@ function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload):
   const unanswered = pendingRequest(workload);
   // The search begins with the first answer, so that an outage of Kueue does not use up its time.
   if (unanswered === 'first') return timeLeft('answer', answerTimeoutMs(job));
-  // `timeLeft` forgets a timer that a reconcile does not read, so this one is read during further requests too.
+  // Read this timer during further requests too, because `timeLeft` forgets a timer that a reconcile does not read.
   const searchLeftMs = timeLeft('replacement', searchMs);
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
 
-/** No timer runs before the job's request is stored. Kueue ends its own replacements, if need be with an eviction. */
+/** When to check on a replacement that the job does not time out: Kueue's own, or one not yet requested. */
 function recheckAfterMs(job: Job, workload: Workload): number {
   return pendingRequest(workload) === undefined ? searchMs : answerTimeoutMs(job);
 }
@@ -191,16 +191,16 @@ function withoutNextAttempt({ status }: Observed, plan: Plan): Plan {
 
 const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? '';
 
-/** Blames the node that cannot take the pod that Kueue has pinned to it, so that the next attempt gets another. */
+/** Ends the attempt if a node cannot take the pod that Kueue pinned to it. The next attempt avoids that node. */
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  // Replacing one node costs less than giving back the admission, so it also comes first when the time is up.
+  // Even when the job is about to give back its admission, first try to replace the node, which costs less.
   const isOverdue = hasGivenUp(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
-  // Kueue frees the nodes of a deleted job at once, but its pods may use their grace period for a checkpoint.
+  // Wait for terminating pods on the node: Kueue reassigns it at once, but they may still be saving a checkpoint.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return waking(plan, waitMs);
@@ -224,8 +224,8 @@ function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
 
 /**
  * Gives back an admission in which the job could not start, so that Kueue chooses the flavor and the domains again. The
- * job keeps its place if another choice may help. Otherwise Kueue would admit it again at once, and it would block the
- * queue forever.
+ * job keeps its place in the queue once, as another choice may help. Otherwise the Workload goes on hold, or Kueue
+ * would admit it again at once, and it would block the queue forever.
  */
 function returnAdmission({ status, nowMs }: Observed, workload: Workload): object | undefined {
   const { reason, message } = conditionOf(status, 'Restarting')!;

@@ -17,7 +17,7 @@ function admittedPods({ spec, status }: Workload): number {
   return Math.min(status?.admission?.podSetAssignments[0]?.count ?? count, unclaimed);
 }
 
-/** What its queue offers an elastic job. */
+/** How many pods Kueue has newly admitted for an elastic job, and whether other Workloads wait for the same quota. */
 export function offerOfQueue({ identity, status }: Observed, { workloads, localQueues }: KueueCaches): QueueOffer {
   const workload = workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
   const isNew = workload !== undefined && !isTrue(status, 'Admitted') && isBetweenAttempts(status);
@@ -28,7 +28,7 @@ export function offerOfQueue({ identity, status }: Observed, { workloads, localQ
   };
 }
 
-/** The job has decided on a larger size than its admission allows, so it has to queue again. */
+/** Whether the job has decided on a larger size than its admission allows, and so has to queue again. */
 export function hasOutgrown({ status }: Observed, job: Job, workload: Workload): boolean {
   return isTrue(status, 'Admitted') && admittedPods(workload) < job.spec.workers.replicas;
 }
@@ -36,7 +36,7 @@ export function hasOutgrown({ status }: Observed, job: Job, workload: Workload):
 /** A patch of the Workload's status that frees the quota beyond the job's size, once its pods no longer use it. */
 export function reclaimSurplus(observed: Observed, job: Job, workload: Workload): object | undefined {
   const { replicas } = job.spec.workers;
-  // With a new admission, the job is only about to choose its size.
+  // Give back nothing of a new admission, because the job has yet to choose its size.
   if (!isTrue(observed.status, 'Admitted') || admittedPods(workload) <= replicas) return undefined;
   if (observed.pods.filter((pod) => isAwaited(observed, job, pod, false)).length > replicas) return undefined;
   return { reclaimablePods: [{ name: podSetName, count: workload.spec.podSets[0]!.count - replicas }] };

@@ -24,7 +24,7 @@ function conditionsWith(workload: Workload, nowMs: number, updates: Update[]) {
 /** After these evictions, Kueue itself requeues the Workload once the cause is gone. */
 const awaitedEvictions = /^(Deactivated|PodsReadyTimeout|AdmissionCheck|ClusterQueueStopped|LocalQueueStopped)/;
 
-/** Kueue admits a Workload without asking the admission checks that are still Ready. */
+/** Resets the admission checks to Pending. Kueue would otherwise skip the checks that are still Ready. */
 function resetChecks({ status }: Workload, nowMs: number) {
   const reset = {
     state: 'Pending',
@@ -46,8 +46,8 @@ export function evict(workload: Workload, reason: string, message: string, nowMs
 }
 
 /**
- * For a job without pods: the next step of giving back the quota, and of putting the Workload in its queue or on hold.
- * Without a hold, Kueue frees the quota and requeues the Workload at once, so that no younger one gets in between.
+ * Returns the next patch that gives back the quota of a job without pods, and queues its Workload or puts it on hold.
+ * Without a hold, Kueue frees the quota and requeues the Workload at once, so that no younger Workload overtakes it.
  * @param hold why Kueue must not admit the Workload yet
  */
 export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
@@ -75,7 +75,7 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
     reclaimablePods: null,
     admissionChecks,
     unhealthyNodes: null,
-    // Kueue sets DeactivationTarget again while the pods terminate, and would then undo a reactivation.
+    // Drop DeactivationTarget, which Kueue sets again while the pods terminate. It would undo a reactivation.
     conditions: conditionsWith(workload, nowMs, updates).filter(
       ({ type }) => isActive || type !== 'DeactivationTarget',
     ),
@@ -87,8 +87,8 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
 const requests = { first: 'Waiting for a replacement of a node', further: 'Waiting for another replacement of a node' };
 
 /**
- * Asks Kueue to replace a node. Kueue rewrites the message of the reservation when it answers, which is its only trace
- * if it chooses the same node again.
+ * Asks Kueue to replace a node. The request also sets the message of QuotaReserved, which Kueue rewrites when it
+ * answers. If Kueue chooses the same node again, the rewritten message is the only sign of its answer.
  */
 export function replaceNode(workload: Workload, name: string, nowMs: number): object {
   const message = workload.status?.unhealthyNodes?.length ? requests.further : requests.first;
@@ -102,7 +102,7 @@ export function pendingRequest(workload: Workload): 'first' | 'further' | undefi
   return (['first', 'further'] as const).find((request) => requests[request] === message);
 }
 
-/** Without this condition, Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
+/** Updates the PodsReady condition, without which Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
 export function podsReady(workload: Workload, isReady: boolean, nowMs: number): object | undefined {
   if (isReady === (trueCondition(workload, 'PodsReady') !== undefined)) return undefined;
   const hasRecovered = workloadCondition(workload, 'PodsReady')?.reason === 'WaitForRecovery';

@@ -11,7 +11,7 @@ import type { ConditionReason } from '../reasons.ts';
 /* The spec of a job's Workload. */
 
 export const podSetName = 'workers';
-/** Kueue defaults the pod sets, so they cannot be compared with the desired ones. These annotations can. */
+/** These annotations show whether a Workload is current. Its pod sets cannot be compared, as Kueue adds defaults. */
 const hashAnnotation = 'hayate.dev/workers-hash';
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 
@@ -20,7 +20,7 @@ export interface Problem {
   message: string;
 }
 
-/** The garbage collector may not have removed the Workload of a deleted job with the same name yet. */
+/** Includes part of the job's UID, because the Workload of a deleted job with the same name may still exist. */
 export function workloadName({ name, uid }: Pick<Job, 'name' | 'uid'>): string {
   return `trainingjob-${name}-${uid.slice(0, 5)}`;
 }
@@ -58,8 +58,8 @@ export function outdatedBecause(workload: Workload, job: Job, queue: string): st
 }
 
 /**
- * The API server defaults a pod's requests to its limits before it applies a LimitRange, and Kueue does so afterwards.
- * Variables do not affect scheduling, and may hold secrets.
+ * A container as Kueue should count it. Requests default to limits here, because Kueue, unlike the API server, would
+ * apply a LimitRange first. Variables are dropped: they do not affect scheduling, and may hold secrets.
  */
 function asBooked({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
   return {
@@ -118,7 +118,7 @@ function parsed(text: string | undefined): unknown {
 /** The fields that follow the job's labels, which can change at any time. */
 export type Policy = Pick<Workload['spec'], 'priorityClassRef' | 'maximumExecutionTimeSeconds'> & { priority: number };
 
-/** As in Kueue, a WorkloadPriorityClass overrides the pods' PriorityClass, and that the default one. */
+/** Reads the job's policy. As in Kueue, a WorkloadPriorityClass wins over the pods' PriorityClass, then the default. */
 export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
   const seconds = kueueLabel(job, 'max-exec-time-seconds');
   if (seconds !== undefined && !/^[1-9]\d{0,8}$/.test(seconds)) {
@@ -146,7 +146,7 @@ export function policyPatch(workload: Workload, policy: Policy): object | undefi
   const { priorityClassRef: actual } = workload.spec;
   const patch: Record<string, unknown> = {};
   if (!isDeepStrictEqual(actual, desired)) {
-    // With quota, the API accepts any new value, but a new reference only between two WorkloadPriorityClasses.
+    // While a Workload has quota, its priority may change, but its class only between two WorkloadPriorityClasses.
     const isMutable = !hasQuota(workload) || (actual?.group === kueueGroup && desired?.group === kueueGroup);
     if (isMutable) patch['priorityClassRef'] = desired ?? null;
     if (priority !== workload.spec.priority) patch['priority'] = priority;

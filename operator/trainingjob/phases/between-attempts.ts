@@ -91,7 +91,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
 
 /**
  * True if the workers finished within their grace period, after their attempt was ended from outside. Rank 0 exits
- * last, once it has written the result, so it vouches for the pods that are gone or on a lost node.
+ * last, after writing the result, so its success also covers the pods that are gone or on a lost node.
  */
 export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nodes, nowMs }: Observed): boolean {
   const first = groupAttemptOf(status);

@@ -42,14 +42,14 @@ export function groupOf(observed: Observed, job: Job): Group {
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }
 
-/** Adds what the pod itself does not say about why it waits. */
+/** Adds to a waiting worker's state the causes that its pod does not report, such as a lost node or a busy volume. */
 function explained(state: WorkerState, pod: Pod, observed: Observed): WorkerState {
   if (state.kind !== 'waiting') return state;
   const problem = schedulingProblem(pod, observed) ?? state.problem ?? claimProblem(pod, observed.otherPods);
   return { kind: 'waiting', problem };
 }
 
-/** The scheduler names neither a lost node nor its volume, and the usual advice on its message would mislead. */
+/** Explains an unschedulable pod by a lost node or an unreachable volume, which the scheduler's message omits. */
 function schedulingProblem(pod: Pod, observed: Observed): string | undefined {
   const failure = schedulingFailureOf(pod);
   if (failure === undefined) return undefined;

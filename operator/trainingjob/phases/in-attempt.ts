@@ -146,8 +146,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 }
 
 /**
- * A worker that falls silent or receives SIGTERM may be losing its node, which is a disruption. The job therefore does
- * not fail for that until Kubernetes has had the time to notice.
+ * Ends the attempt after a worker's failure. A worker that falls silent or receives SIGTERM may be losing its node,
+ * which does not count as a failure. The job therefore fails only after Kubernetes has had time to notice a lost node.
  */
 function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
   const { status, nodes, nowMs } = observed;
@@ -156,7 +156,7 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
   const isSilence = (cause.class === 'unresponsive' || cause.class === 'peerLost') && running.length > 0;
   const isNotice = cause.class === 'terminated' && conditionOf(plan.status, 'Failed')?.reason === 'MaxRestartsReached';
   if (nodes === undefined || !(isSilence || isNotice)) return plan;
-  // The operator may not have asked the workers since the node was lost.
+  // Check the nodes directly, because the operator may not have polled the workers since a node was lost.
   for (const pod of running.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
     const loss = lossOfPodNode(pod, nodes);
     if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
@@ -173,7 +173,7 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
 /** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */
 const shutdownNoticeMs = 120_000;
 
-/** A worker that has missed the last message of rank 0 would wait for a replacement instead of exiting. */
+/** How long workers get to exit after rank 0 has succeeded. A worker that missed its last message would wait on. */
 const exitMs = 60_000;
 
 /**
@@ -187,14 +187,14 @@ function untilSuccessMs(observed: Observed, { members, terminations }: Group): n
     succeededAttempt === podAttemptOf(status, 0) ||
     members.some(({ pod, state }) => indexOf(pod) === 0 && state.kind === 'succeeded');
   if (!hasRank0Succeeded || terminations.some(isOwnFailure)) return undefined;
-  // A replacement has no group left to join.
+  // Do not wait for a replacement pod, which has no group left to join.
   if (isRecovering(status)) return 0;
   const mayExit = ({ pod, state }: Member) =>
     (state.kind === 'running' || state.kind === 'waiting') && lossOfPodNode(pod, nodes) === undefined;
   return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
 }
 
-/** Workers become ready together, so one whose kubelet is silent is ready if a worker on another node is. */
+/** Returns a test of readiness. Workers become ready together, so a worker with a silent kubelet follows the others. */
 function readinessAmong(members: readonly Member[], { nodes }: Observed): (member: Member) => boolean {
   const isUnreported = ({ pod }: Member) => lossOfPodNode(pod, nodes) !== undefined;
   const isAnyUp = members.some((member) => isUp(member.state) && !isUnreported(member));
@@ -253,7 +253,7 @@ function volumeCondition(
   return hasSharedVolume === true || zero === undefined ? [] : [checkpointsPersistent(zero.pod, spec.checkpoint)];
 }
 
-/** Enough for a majority against one faulty node, even if the operator cannot reach another. */
+/** How many workers are polled: enough to outvote one faulty node, even if the operator cannot reach another node. */
 const maxWitnesses = 5;
 
 function reportSource(
@@ -268,7 +268,7 @@ function reportSource(
   const others = running
     .flatMap(({ pod }) => (pod === zero.pod ? [] : pod))
     .sort((a, b) => attemptOf(b) - attemptOf(a) || indexOf(a) - indexOf(b));
-  // The newest replacement is asked, and then one worker of each node before any second one.
+  // Poll rank 0, the newest replacement, and then one worker of each node before a second worker of any node.
   const byNode = Map.groupBy([zero.pod, ...others], ({ spec }) => spec.nodeName);
   const ofEachNode = [...byNode.values()].map(([pod]) => pod!);
   const witnesses = [...new Set([zero.pod, ...others.slice(0, 1), ...ofEachNode, ...others])].slice(0, maxWitnesses);
@@ -313,7 +313,7 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
   };
 }
 
-/** Why the survivors cannot rejoin, if that is still the case after `leftMs`. */
+/** Why the survivors cannot rejoin. The recovery is abandoned if the problem still exists after `leftMs`. */
 function rejoinProblem(observed: Observed, job: Job, group: Group): { message: string; leftMs: number } | undefined {
   const { status, timeLeft } = observed;
   const survivors = isRecovering(status) ? survivorsOf(observed, group) : [];

@@ -18,7 +18,7 @@ interface Accusation {
   from: Pod;
   to: Pod;
   message: string;
-  /** Set if they had been connected. */
+  /** The rank that `from` has lost. Set only if the two workers had been connected. */
   lostRank?: number;
 }
 
@@ -68,7 +68,7 @@ function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], 
   });
 }
 
-/** Only the operator knows whether a worker that does not answer has started, or is still pulling its image. */
+/** Accusations from calls that never connected. Calls to a worker that has not started yet do not count. */
 function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf): Accusation[] {
   const started = members.filter(hasStarted);
   const podsAt = (addresses: readonly string[]) =>
@@ -79,7 +79,8 @@ function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], te
     const unreached = podsAt(reachability.unreached);
     return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
   });
-  // A survivor calls nobody. It may be slow to leave the old attempt, so its word only confirms that of another.
+  // A survivor calls nobody, and may be slow to leave the old attempt. It therefore accuses a replacement only if the
+  // replacement is silent, or itself reports that it cannot reach the survivor.
   const waiting = started.filter((pod) => (testimonyOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
   const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
   const missedCalls = waiting.flatMap((from) =>
@@ -98,7 +99,7 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
   return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
 }
 
-/** The first of these that tells two workers apart decides. Among equals, rank 0 is kept, since it has the volume. */
+/** Picks the worker to blame by the first piece of evidence that differs. A tie spares rank 0, which has the volume. */
 function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf): { pod: Pod; isCertain: boolean } {
   const evidenceAgainst = (pod: Pod) => {
     const { isSilent = false, reachability } = testimonyOf(pod) ?? {};

@@ -10,9 +10,9 @@ import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
 
-/** The kubelet tries three times within this time. */
+/** The kubelet tries three times to start a container within this time. */
 const containerRetriesMs = 35_000;
-/** Longer than a worker's probe of the storage stays valid, so that the start or the end of an outage blames nobody. */
+/** Outlasts the validity of a worker's storage probe, so that no node is blamed as an outage begins or ends. */
 const storageRetriesMs = 45_000;
 
 /** The failure that ends the attempt if nothing changes within `leftMs`. */
@@ -21,7 +21,7 @@ export function unfitNode(
   members: readonly Pod[],
 ): { termination: Termination; leftMs: number } | undefined {
   const { status, nowMs, timeLeft } = observed;
-  // A pod is on an avoided node only if the job fits nowhere else.
+  // Skip pods on avoided nodes: they are there only because the job fits nowhere else.
   const movable = members.filter(({ spec }) => spec.nodeName && !status.avoidedNodes?.names.includes(spec.nodeName));
   for (const pod of movable) {
     const fault =
@@ -41,7 +41,7 @@ const areApart = (a: Pod, b: Pod) => a.spec.nodeName !== b.spec.nodeName;
 
 function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const stuck = stuckContainer(pod);
-  // A Secret or ConfigMap is missing on every node.
+  // A configuration error means a missing Secret or ConfigMap, which is no fault of the node.
   if (stuck === undefined || stuck.reason === 'CreateContainerConfigError') return undefined;
   const { reason, message } = stuck;
   const others = members.filter((other) => areApart(pod, other) && hasRun(other));
@@ -62,7 +62,7 @@ function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod
   return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
 }
 
-/** A job on one node has nothing to compare, so it tries another after a long wait for the registry or the storage. */
+/** A job on one node has no node to compare with, so it moves after a long wait for the registry or the storage. */
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;
   if (waiting?.for !== 'Registry' && waiting?.for !== 'Storage') return undefined;

@@ -9,7 +9,7 @@ import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
 import { isActive } from './membership.ts';
 
-/* Decides whether deleting a job's pods can help a waiting job. What the operator cannot rule out counts as help. */
+/** Decides whether deleting a job's pods can help a waiting job. When in doubt, the answer is yes. */
 
 type PodSpec = Pod['spec'];
 type Requirement = { key: string; operator: string; values?: string[] };
@@ -22,7 +22,7 @@ interface Demand {
   message: string;
 }
 
-/** Cached jobs are immutable, and each is compared with all its competitors. */
+/** Memoizes `demandOf`, since each job is compared with all its competitors. Cached jobs are immutable. */
 const demands = new WeakMap<StoredJob, Demand | undefined>();
 
 function demandOf(stored: StoredJob): Demand | undefined {
@@ -40,7 +40,7 @@ function demandOf(stored: StoredJob): Demand | undefined {
   return demand;
 }
 
-/** True if `held` use a resource of the ResourceQuota that `other` exceeds and could fit into. */
+/** True if the `held` pods use a quota that `other` exceeds, and `other` would fit in that quota if it were free. */
 export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -53,11 +53,11 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   return [...requests.keys()].some((name) => name === 'count/pods' || isHeld(name));
 }
 
-/** True if `held` use what `other` lacks on a node where it can run, and such nodes have room for all its workers. */
+/** True if the `held` pods use what `other` lacks on nodes that suit `other`, and such nodes could hold all of it. */
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
-  // Admission adds constraints that the template lacks, such as the node selector of a ResourceFlavor.
+  // Prefer pending pods to the template, since admission adds constraints such as a ResourceFlavor's node selector.
   const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
   const { insufficient: lacking, hasOtherConflict } = parseSchedulingFailure(demand.message);
   const lacksOnlyThese = lacking.length > 0 && !hasOtherConflict;
@@ -123,7 +123,7 @@ function holds({ operator, values = [] }: Requirement, value: string | undefined
   return operator === 'Lt' ? Number(value) < Number(values[0]) : operator === 'Exists';
 }
 
-/** The positive requests of a pod's containers, and one of `pods`. A limit is the default of its request. */
+/** Sums the positive requests of a pod's containers, and counts 1 for `pods`. A request defaults to its limit. */
 function requestsOf({ containers }: PodSpec): Map<string, number> {
   const sums = new Map([['pods', 1]]);
   for (const { resources } of containers) {

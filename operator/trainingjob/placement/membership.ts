@@ -28,7 +28,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
     return { ...plan, actions: otherActions, status, events, wait: { for: 'Queue', message: problem.message } };
   }
 
-  // A replacement follows the surviving pods: alone in a new group, it would never reach the minimum size.
+  // A replacement joins the surviving pods' group. Alone in a new group, it would never reach the minimum size.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
   if (api.availability !== 'served') {

@@ -17,7 +17,7 @@ export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string 
   const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
   if (nodes === undefined || claims.length === 0) return undefined;
   const usable = nodes.list().filter((node) => selectsNode(pod.spec, node) && !lossOfNode(nodes, node.metadata.name));
-  // The pod would find no node without its volumes either.
+  // If no node suits the pod at all, its volumes are not to blame.
   if (usable.length === 0) return undefined;
   const isOutOfReach = ({ spec }: PersistentVolume) => {
     const required = spec?.nodeAffinity?.required;
@@ -26,7 +26,7 @@ export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string 
     return !usable.some((node) => selectsNode({ affinity }, node));
   };
   return claims.find((name) => {
-    // A released volume still names its former claim.
+    // Several volumes may name the claim, because a released volume still names its former claim.
     const candidates = volumes?.indexed(`${pod.metadata.namespace}/${name}`) ?? [];
     return candidates.length > 0 && candidates.every(isOutOfReach);
   });

@@ -27,12 +27,12 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
   if (needsItsPods) return plan;
-  // A replacement may only be waiting for the resources of its predecessor.
+  // Do not yield during a recovery in which a replacement may only be waiting for its predecessor to terminate.
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
   const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined);
-  // An older job in backoff has had its turn.
+  // Do not yield to an older job that is in backoff: that job has had its turn.
   const waitingFor = (shortage: Shortage, held: readonly Pod[]) =>
     (held.length === 0 ? [] : observed.waitingJobs(shortage)).filter(
       (other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)),
@@ -42,10 +42,10 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const competitors = [...forQuota, ...forNodes];
   if (competitors.length === 0) return plan;
 
-  // No autoscaler adds quota, and pods that have never trained are cheap to create again.
+  // Yield quota to an older job at once: no autoscaler adds quota, and pods that never trained are cheap to recreate.
   const isBehind =
     scheduling.waitingFor === 'Quota' && !plan.status.recovery && forQuota.some((other) => isOlder(other, stored));
-  // The counts are part of the name, so that each placed pod restarts the delay.
+  // The counts are part of the timer's name, so that each newly placed pod restarts the delay.
   const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled.length}`, 0);
   const leftMs = (isBehind ? 0 : holdMsOf(stored, competitors)) - stalledMs;
   if (leftMs > 0) return waking(plan, leftMs);
@@ -75,7 +75,7 @@ function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): Training
 function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
   if (conditionOf(status, 'Running')?.reason === 'QuotaExceeded') return 'Quota';
   const hasYielded = conditionOf(status, 'Restarting')?.reason === 'Yielded';
-  // A gap between two attempts would restart the delay of the job that blocks this one.
+  // Keep the shortage between attempts after a yield. A gap would restart the timer of the job that blocks this one.
   const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
   if (status.restarts?.nextTime !== undefined) return previous;
   if (pods.some((pod) => schedulingFailureOf(pod)?.isContended)) return 'Nodes';
