@@ -11,7 +11,7 @@ export interface CelRule {
 export interface Rule<Value> extends CelRule {
   /** `rule` in TypeScript. Unset for a transition rule, which only an API server can check. */
   holds?: (value: Value) => boolean;
-  /** What `holds` reads. If that is valid, the rule is checked even if other fields are not. */
+  /** The fields that `holds` reads. If they are valid, the rule is checked even if other fields are invalid. */
   reads?: z.ZodType;
 }
 

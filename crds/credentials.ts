@@ -27,7 +27,7 @@ export const credentialsReference = z.object({
 });
 export type CredentialsReference = z.output<typeof credentialsReference>;
 
-/** Covers the whole PEM file, because a certificate appended to it would be trusted too. */
+/** Hashes the whole PEM file, because a second certificate appended to the file would be trusted too. */
 export function certificateDigest(certificate: string): string {
   return createHash('sha256').update(certificate).digest('hex');
 }

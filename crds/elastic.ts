@@ -5,7 +5,7 @@ const message = z.string().max(1024);
 const resize = z.object({ time: z.iso.datetime(), from: z.int32(), to: z.int32(), message });
 export type Resize = z.output<typeof resize>;
 
-/** A growth that did not get its workers ends at the size at which it began. */
+/** Describes a resize. `from` equals `to` for a growth that did not get its workers. */
 export function describeResize({ from, to, message: cause }: Omit<Resize, 'time'>): string {
   const workers = to === 1 ? '1 worker' : `${to} workers`;
   return from === to ? `staying at ${workers}: ${cause}` : `resizing from ${from} to ${workers}: ${cause}`;
@@ -14,7 +14,7 @@ export function describeResize({ from, to, message: cause }: Omit<Resize, 'time'
 const excludedSize = z.object({ replicas: z.int32(), andFewer: z.boolean(), message });
 export type ExcludedSize = z.output<typeof excludedSize>;
 
-/** The length of `resizes` and of `excluded`. */
+/** The maximum length of `resizes` and of `excluded`. */
 export const maxElasticEntries = 10;
 
 /** `status.elastic` of a TrainingJob. */

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { withRules } from './cel-rule.ts';
 
 const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
-/** The API server estimates the cost of the CEL rule of {@link rules} from the fourth power of this bound. */
+/** Keep this small: the API server's cost estimate for the CEL rule of {@link rules} grows with its fourth power. */
 const maxItems = 16;
 const names = z.array(z.string().min(1).max(316)).min(1).max(maxItems);
 

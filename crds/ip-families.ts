@@ -9,7 +9,7 @@ function localAddresses(): string[] {
   }
 }
 
-/** Binds all interfaces. `::` accepts both IP families, but cannot be bound if the kernel has no IPv6. */
+/** The address that binds all interfaces. `::` accepts both IP families, but needs a kernel with IPv6. */
 export function wildcardAddress(addresses = localAddresses()): string {
   return addresses.some((address) => address.includes(':')) ? '::' : '0.0.0.0';
 }

@@ -43,7 +43,7 @@ const toleration = z
   })
   .partial();
 
-/** An object with the fields of `shape`, and any others of `known`. */
+/** A schema for an object that may have the fields named in `known`, and validates those in `shape`. */
 const objectOf = (known: readonly string[], shape: z.ZodRawShape) =>
   z
     .looseObject(shape)
@@ -158,7 +158,7 @@ const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
   }),
 );
 
-/** A default request could exceed the job's own limit, so a resource gets both defaults or neither. */
+/** Applies default resources only to those that the job omits, since a default request could exceed the job's limit. */
 function withDefaultResources(defaults: Resources, own: Resources): Resources {
   const mentioned = { ...own.requests, ...own.limits };
   const amounts = (kind: keyof Resources) => ({

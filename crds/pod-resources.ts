@@ -8,7 +8,7 @@ import type { TrainingJobSpec } from './trainingjob.ts';
 export const podResources = z.strictObject({
   /** The worker container's CPU request, or else its limit. */
   cpus: z.number().optional(),
-  /** Its memory limit, or else its request. */
+  /** The worker container's memory limit, or else its request. */
   memoryBytes: z.number().optional(),
   /** See {@link mayShareStorage}. */
   hasSharedStorage: z.boolean().optional(),
@@ -52,7 +52,7 @@ export function mayShareStorage(spec: Spec): boolean {
     .map(({ name, mountPath }) => ({ name, prefix: path.join('/', mountPath, '/') }))
     .filter(({ prefix }) => directory.startsWith(prefix))
     .sort((a, b) => b.prefix.length - a.prefix.length);
-  // Of the volumes that the operator adds, only rank 0 mounts the first, and the second is an emptyDir.
+  // The operator's own volumes are not shared: only rank 0 mounts the checkpoint volume, and /tmp is an emptyDir.
   if (nearest === undefined) return ![volumePath, '/tmp'].some((mountPath) => directory.startsWith(`${mountPath}/`));
   const volume = volumes.find(({ name }) => name === nearest.name);
   return volume?.emptyDir === undefined && volume?.ephemeral === undefined;

@@ -4,12 +4,12 @@ const mask = '***';
 /** Variables such as HF_TOKEN, AWS_SECRET_ACCESS_KEY and PGPASSWORD, but not TOKENIZERS_PARALLELISM or TOKEN_FILE. */
 const secretName =
   /(TOKEN|SECRET|PASS(WORD|WD|PHRASE)|_PWD|(^|_)(PASS|PAT|(API)?KEY(_ID)?|AUTH(ORIZATION)?|CREDENTIALS?|SIGNATURE|COOKIE))_?\d*$/i;
-/** It names a file, whose path an error message must show. */
+/** This variable is not masked: it names a file, whose path an error message must show. */
 const credentialsFile = 'GOOGLE_APPLICATION_CREDENTIALS';
-/** Shorter values also occur in ordinary text, which would become unreadable. */
+/** Shorter secrets are not masked: they also occur in ordinary text, which would become unreadable. */
 const minSecretLength = 8;
 
-/** The second alternative is a password with an unescaped slash. A port, as in `//host:80/@scope`, is not one. */
+/** Matches a URL's userinfo, even a password with an unescaped slash, but not a port as in `//host:80/@scope`. */
 const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{1,4096})@/g;
 /** A query ends before a quote or an escape, so that JSON stays valid, and before the punctuation of a sentence. */
 const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;
@@ -35,7 +35,7 @@ export class Redactor {
       .flatMap(([name, value = '']) => secretsIn(name, value))
       .filter(({ length }) => length >= minSecretLength)
       .flatMap((secret) => [secret, JSON.stringify(secret).slice(1, -1), encodeURIComponent(secret.toWellFormed())]);
-    // One secret may contain another.
+    // Mask the longest secrets first, since one secret may contain another.
     this.#secrets = [...new Set(secrets)].sort((a, b) => b.length - a.length);
   }
 
@@ -62,9 +62,9 @@ export class Redactor {
 }
 
 function secretsIn(name: string, value: string): string[] {
-  // With envFrom, the keys of a Secret become names, and those are often written as apiKey or api-key.
+  // Split names such as apiKey or api-key into words. With envFrom, a Secret's keys become variable names.
   const words = name.replace(/(?<=[a-z])(?=[A-Z])|[.-]/g, '_');
-  // A value with a line break, as from a badly encoded Secret, may be printed in pieces.
+  // Mask each piece too, since a value with a line break (from a badly encoded Secret) may be printed in pieces.
   if (secretName.test(words) && name !== credentialsFile) return [value.trim(), ...value.split(/\s+/)];
   // A proxy may be given without a scheme.
   const url = URL.parse(/_proxy$/i.test(name) && !value.includes('://') ? `http://${value}` : value);

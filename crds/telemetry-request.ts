@@ -4,9 +4,9 @@ export interface TelemetryRequest {
   host: string;
   port: number;
   path: string;
-  /** For the whole response. */
+  /** Timeout for the whole response. */
   timeoutMs: number;
-  /** Default: no limit. */
+  /** Maximum size of the response. Unlimited by default. */
   maxBytes?: number;
 }
 

@@ -330,7 +330,7 @@ export const progress = z.object({
   time,
 });
 
-/** `status.observedGeneration` of a new job. Without it, kstatus would take a job that has no status for healthy. */
+/** `status.observedGeneration` of a new job. Without it, kstatus would consider a job without a status healthy. */
 export const unobserved = -1;
 
 export const trainingJobStatus = z.object({

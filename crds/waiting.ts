@@ -2,7 +2,7 @@ import { z } from 'zod';
 
 /** Services that all workers share. Their outage says nothing about a node, and a restart does not help. */
 export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
-/** A job waits for capacity, for a shared service, for other jobs and for the user as long as it takes. */
+/** Waits without a timeout: for capacity, a shared service, other jobs or the user. */
 export const unboundedWaits = [
   'Node',
   'Volume',
@@ -13,7 +13,7 @@ export const unboundedWaits = [
   'Job',
   'User',
 ] as const;
-/** Any other wait has a timeout. */
+/** Waits that have a timeout. */
 export const boundedWaits = ['Pod', 'Workers', 'NextAttempt'] as const;
 
 /** `status.waiting` of a TrainingJob. */

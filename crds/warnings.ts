@@ -23,7 +23,7 @@ export const warningConditions = {
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',
-  /** Stands for the reasons of a newer worker. */
+  /** Replaces a reason that only a newer worker knows. */
   UnknownWarning: 'WorkerWarning',
 } as const;
 

@@ -26,7 +26,7 @@ export const labels = {
 
 const { gradientPrecision } = communication.unwrap().shape;
 
-/** An operator of 0.4 repeats `quantization` as `gradientPrecision`, which then has no effect. */
+/** Also accepts a value of `quantization` as `gradientPrecision`, which an operator of 0.4 sends. It has no effect. */
 const workerCommunication = communication
   .unwrap()
   .extend({
@@ -71,7 +71,7 @@ export const workerConfig = z.strictObject({
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
-  /** Without it, the planner assumes enough host memory and shared storage. */
+  /** The pod's resources. If unset, the planner assumes enough host memory and shared storage. */
   pod: podResources.optional(),
 });
 
@@ -176,7 +176,7 @@ const validations = {
   stoppedEarly: z.string().optional(),
 };
 
-/** Begins the first `initialWeights` message of a poor match. A condition has its status instead. */
+/** Prefix of the first `initialWeights` message if the match is poor. A condition shows that by its status instead. */
 export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
@@ -199,7 +199,7 @@ export function describeStraggler({ rank, cause, delaySeconds }: Straggler): str
 
 /** The network of a job with several ranks. */
 const network = z.object({
-  /** NCCL's name for it, such as `IB`, `AWS Libfabric` or `Socket`. On CPUs, `TCP` or `gRPC`. */
+  /** NCCL's name for the network, such as `IB`, `AWS Libfabric` or `Socket`. On CPUs, `TCP` or `gRPC`. */
   name: z.string(),
   /** Number of nodes, as NCCL counts them. Within one node, NCCL prefers NVLink and shared memory. Unset on CPUs. */
   nodes: z.int32().optional(),
@@ -214,7 +214,7 @@ const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
-  /** Set while the weights are hashed. It is no `kind`, since an operator of 0.4 would reject the report. */
+  /** Set while the weights are hashed. This is not a `kind`, because an operator of 0.4 would reject the report. */
   isVerifying: z.boolean().optional(),
   remainingSeconds: z.int().optional(),
 });
@@ -264,7 +264,7 @@ export const workerReport = z.object({
   /** The checkpoint or in-memory snapshot from which the attempt resumed, in words. */
   resumedFrom: z.string().optional(),
   initialWeights,
-  /** Whether most weights of the model are missing from the initial weights, or a frozen one is. */
+  /** Whether the initial weights lack most of the model's weights, or any frozen weight. */
   isPoorMatch: z.boolean().optional(),
   data,
   loss: z.number().optional(),
@@ -288,7 +288,7 @@ export const workerReport = z.object({
   reachability: reachedPeers.optional(),
   /** Set by any worker while it retries a service that does not respond. */
   outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
-  /** Whether S3 has answered the worker's latest probe. Only a worker that is asked repeatedly sends probes. */
+  /** Whether S3 has answered the worker's latest probe. A worker probes S3 only while it is polled repeatedly. */
   reachesStorage: z.boolean().optional(),
   /** See `limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
@@ -306,7 +306,7 @@ export const workerReport = z.object({
 });
 export type WorkerReport = z.output<typeof workerReport>;
 
-/** What rank 0 waits for from the start of an attempt to the end of its first step, with the name for users. */
+/** The phases from the start of an attempt to the end of rank 0's first step, each with the name that users see. */
 export const startupPhases = {
   starting: 'starting',
   data: 'reading the data',
@@ -358,7 +358,7 @@ export function timeLeftEstimator(nowMs: () => number) {
   };
 }
 
-/** Whether rank 0 is not training, so that its step means nothing. */
+/** Whether the report comes from a rank 0 that is not training, in which case its `step` is meaningless. */
 export function isOfStartup(report: WorkerReport): boolean {
   const { startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability } = report;
   return [startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability].some(
@@ -403,9 +403,9 @@ export const finalReport = z.object({
   model: z.string().optional(),
   /** Set by rank 0 for a Hugging Face model. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
-  /** Of the first prompt: before training, and the latest. */
+  /** The completions of the first prompt, before training and at the latest validation. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
-  /** Of all prompts, if the job only evaluates. */
+  /** The completions of all prompts. Set if the job only evaluates. */
   completions: z.array(z.object({ prompt: z.string(), completion: z.string() })).optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
@@ -414,7 +414,7 @@ export const finalReport = z.object({
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
-  /** Of all ranks, including padding. */
+  /** Tokens per step across all ranks, including padding. */
   tokensPerStep: z.number().optional(),
   warnings: reportedWarnings.optional(),
   communication: z.object({

@@ -11,8 +11,8 @@ export interface WorkerPorts {
 }
 
 /**
- * Container ports of a worker. On the host network, all follow `communication.port`, so that one setting separates two
- * jobs on a node.
+ * Container ports of a worker. On the host network, all ports derive from `communication.port`, so that one setting
+ * separates two jobs on a node.
  * @param spec includes the administrator's job defaults
  */
 export function portsOf({ communication, workers }: Pick<TrainingJobSpec, 'communication' | 'workers'>): WorkerPorts {

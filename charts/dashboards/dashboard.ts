@@ -26,7 +26,7 @@ export function emptyDashboard(
     .withVariable(new dashboard.DatasourceVariableBuilder('datasource').label('Data source').type('prometheus'));
 }
 
-/** The SDK puts links and annotations into Grafana's collapsed controls menu, and has no value for the toolbar. */
+/** Serializes a dashboard. Drops the SDK's `placement`, which would hide links and annotations in a collapsed menu. */
 export function dashboardJson(builder: dashboard.DashboardBuilder): string {
   const visible = (key: string, value: unknown) =>
     key === 'placement' && value === 'inControlsMenu' ? undefined : value;

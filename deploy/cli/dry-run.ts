@@ -115,7 +115,7 @@ function variablesOf(job: Manifest, configuration: readonly Configuration[]): Re
   return Object.fromEntries(Object.entries(variables).filter(([name, value]) => !isOnlyInCluster(name, value)));
 }
 
-/** The cluster's proxy may be unreachable from here, and its CA is on a volume, so this machine's settings apply. */
+/** Whether a variable works only in the cluster: a proxy, or a CA file that this machine does not have. */
 function isOnlyInCluster(name: string, value: string): boolean {
   return /^(https?|no)_proxy$/i.test(name) || (/_CA_BUNDLE$|^SSL_CERT_FILE$/.test(name) && !existsSync(value));
 }

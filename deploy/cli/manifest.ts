@@ -155,14 +155,16 @@ function readObject(
   return relative === undefined ? read : { ...read, relativeModule: relative };
 }
 
-/** A built-in program has no module that its files could be relative to. Returns the parameters that it changed. */
+/**
+ * Resolves a built-in program's relative path parameters against `directory`. Returns the changed parameters' names.
+ */
 function resolveParameters(
   { program, parameters = {} }: Partial<TrainingJob['spec']['training']>,
   directory: string,
 ): string[] {
   if (program?.builtin === undefined) return [];
   const relative = new Set<string>();
-  // A source of data is a path or has one, and may be in a list.
+  // A data source is a path or an object with a `path`, and may be in a list.
   const resolved = (key: string, value: unknown): unknown => {
     if (Array.isArray(value))
       return /^(data|validationData)$/.test(key) ? value.map((each) => resolved(key, each)) : value;

@@ -26,7 +26,7 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** The run's volume is a symlink to a shared one, where the next job of this name replaces the model. */
+/** Resolves symlinks in the model's path, since the next job of this name replaces the model on the shared volume. */
 function withRealModelPath(report: FinalReport): FinalReport {
   const { model } = report;
   return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;

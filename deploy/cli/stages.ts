@@ -61,7 +61,7 @@ export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
- * Moves each job behind its dependencies, so that it is not created first and reports them as missing.
+ * Sorts each job after its dependencies. A job that was created first would report them as missing.
  * @param jobs without {@link orderProblems}
  */
 export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
@@ -75,7 +75,7 @@ export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
   return [...ordered];
 }
 
-/** Warns if a stage would look for an earlier one in other storage, which it notices only after its wait. */
+/** Warns if a stage would look for an earlier stage's model in other storage, and so fail only after waiting for it. */
 export function storageWarnings(jobs: readonly Manifest[]): string[] {
   const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
   const stages = jobs.flatMap((job) => earlierStages(job, jobs).map(({ earlier }) => ({ job, earlier })));
@@ -139,9 +139,9 @@ function haveCompatiblePrograms(...jobs: [Manifest, Manifest]): boolean {
 }
 
 /**
- * Each local run starts with an empty cluster, so a dependency that is not among `jobs` would never appear. This
- * removes such dependencies from the jobs, provided that they have succeeded in an earlier run.
- * @throws CommandError that lists the dependencies that have not
+ * Removes the dependencies that are not among `jobs` but have succeeded in an earlier run. Each local run starts with
+ * an empty cluster, in which those jobs would never appear.
+ * @throws CommandError that lists the absent dependencies that have not succeeded
  */
 export function withoutEarlierRuns(
   jobs: readonly Manifest[],

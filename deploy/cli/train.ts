@@ -104,8 +104,8 @@ export async function train(
 }
 
 /**
- * Workers stop saving at the end of their pod's grace period. Its default of 30 s protects the nodes of a cluster. Here
- * it would only cost a large job its checkpoint, and a user who does not want to wait can press Ctrl-C again.
+ * Gives a job a long grace period unless it sets its own, so that a large checkpoint can be saved after Ctrl-C. The
+ * default of 30 s only protects a cluster's nodes, and a user who does not want to wait can press Ctrl-C again.
  */
 function withTimeToSave(job: TrainingJob): TrainingJob {
   if (gracePeriodSecondsOf(job) !== undefined) return job;
@@ -136,7 +136,7 @@ function resumeLines(
     if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
     const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
-    // --set would apply to every job.
+    // Print a command only for a single job, because --set applies to every job.
     const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}${omission}`;
     return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];
   });

@@ -23,7 +23,7 @@ export async function validate(
     const { job, note, isWholeModel } = withStandInModel(written, jobs);
     const notes = note === undefined ? [] : [note];
     const lacking = whyUnchecked(job, configuration);
-    // A built-in program needs a Secret only for private files, and this machine may have its own credentials.
+    // Try a built-in program even without its Secret: the files may be public, or this machine may have credentials.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
     const isAboutMergedAdapter = isWholeModel && tried?.ok === false && /contradicts the adapter/.test(tried.problem);
@@ -82,7 +82,7 @@ async function reducedSizeWarnings(
   return warnings;
 }
 
-/** The pods of a local cluster share all files, and only a cluster knows its administrator's defaults. */
+/** Warns of a problem that only a real cluster has: its pods do not share files, unless its defaults add storage. */
 export function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });

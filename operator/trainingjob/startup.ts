@@ -31,7 +31,7 @@ export type Startup =
  */
 const minImagePullSeconds = 300;
 
-/** Kueue gates every new pod for a moment, and a kubelet needs one for its sandbox. Only longer waits are reported. */
+/** Only longer waits are reported, since Kueue briefly gates every new pod and a kubelet must create its sandbox. */
 const usualDelayMs = 10_000;
 
 /**
@@ -44,7 +44,7 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   const { attempt = 0, recovery, attemptStartTime } = observed.status;
   const size = job.spec.workers.replicas;
   const seconds = job.spec.limits.startupSeconds;
-  // Survivors were scheduled in an earlier attempt.
+  // Survivors were scheduled in an earlier attempt, so count them as scheduled when this attempt started.
   const earliestMs = recovery && attemptStartTime ? Date.parse(attemptStartTime) : 0;
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
   const compilation = compilationOf(observed);
@@ -78,10 +78,10 @@ export function waitForScheduler(attempt: number): Wait {
   return { for: 'Node', message: `attempt ${attempt}: not all pods are scheduled yet` };
 }
 
-/** What Kubernetes or a worker has reported about a start that does not proceed. */
+/** A reason, reported by Kubernetes or a worker, why an attempt's startup does not proceed. */
 type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: string };
 
-/** Returns the first obstacle, and the time after which a usual delay would become one. */
+/** Returns the first obstacle, and the time after which a delay that is still normal would become an obstacle. */
 function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
   const { status, testimonies } = observed;
   const { attempt = 0, avoidedNodes } = status;
@@ -103,7 +103,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
     recheckMs = Math.min(recheckMs, leftMs);
   }
   const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
-  // Without an upstream server, DNS also fails for the name of a pod that has not started, or has only just started.
+  // Report an outage only once all workers run, since a lookup of a pod that has not started can look like one.
   if (outage === undefined || !members.every((member) => hasRun(member.pod))) return { recheckMs };
   const isNewOfDns = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
   const leftMs = isNewOfDns ? observed.timeLeft('new name', usualDelayMs) : 0;
@@ -113,7 +113,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
-/** An image with which the job has never trained is more likely misspelled than its registry down. */
+/** What a pod waits for. A pull error blames the registry only if the job has trained: the name may be misspelled. */
 function subjectOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
@@ -134,7 +134,7 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
 
 /**
  * Like {@link compilationOf}, for tokenizing, planning, downloading and loading.
- * @param isUnhindered no shared service is down. The end of an outage counts as progress.
+ * @param isUnhindered true if no shared service is down. The end of an outage counts as progress.
  */
 export function preparationOf(observed: Observed, isUnhindered: boolean): TrainingJobStatus['preparation'] {
   const { status, preparation: reported, nowMs } = observed;

@@ -41,7 +41,7 @@ export async function exportModels(
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
-    // A large checkpoint turns out to be damaged only after some of its files have been written.
+    // A retry with an earlier checkpoint may replace this export's own files, since damage can show only midway.
     let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
       if (mayReplace) return;
@@ -82,7 +82,7 @@ function progressLines(job: string, terminal: Terminal): (transfer: Transfer) =>
   };
 }
 
-/** Undefined if `--base-model` is absent, or if the export reads it. */
+/** Why the export ignored `--base-model`. Undefined if the option is absent or was used. */
 function whyBaseIsUnused(model: Model['model'], request: CommandOf<'export'>): string | undefined {
   if (request.baseModel === undefined) return undefined;
   const readsBase = describeExport(model, request) === undefined ? model.base?.tensors.length : model.base;
@@ -142,7 +142,7 @@ async function withNewestIntact(
   }
 }
 
-/** Those of each job can be read until the generator continues. */
+/** Yields the checkpoints of each job. They can be read only until the generator is resumed. */
 async function* checkpointsOf(
   request: Source,
   step: CheckpointSelector,
@@ -163,7 +163,7 @@ async function* checkpointsOf(
   for (const { job, files } of found) yield { job, ...(await inStorage(job, files, step)) };
 }
 
-/** The newest local run in which the job saved a checkpoint, or else its newest run. Warns if it skips one. */
+/** The newest local run in which the job saved a checkpoint, or else its newest run. Warns if it skips a newer run. */
 function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
   const runs = runsOf(job, join(terminal.cwd, defaultDirectory));
   const [latest] = runs;

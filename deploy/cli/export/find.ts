@@ -13,14 +13,14 @@ export type CheckpointSelector = number | 'best' | undefined;
 /** The selected checkpoint files of a job, and its display name. */
 export interface FoundCheckpoint {
   job: string;
-  /** The newest first. For a local run that saved to S3, only the job's directory there. */
+  /** Newest first. For a local run that saved to S3, the only entry is the job's directory in S3. */
   files: string[];
 }
 
 /**
  * Finds the selected checkpoint of each job. `source` is a run directory (of `hayate run` or `hayate up`), a checkpoint
  * directory or a checkpoint file.
- * @param onlyJob one of the jobs of a run directory
+ * @param onlyJob restricts the search to this job of a run directory
  * @throws CommandError if none matches
  */
 export function findCheckpoints(source: string, selector: CheckpointSelector, onlyJob?: string): FoundCheckpoint[] {

@@ -20,15 +20,13 @@ import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find.ts';
 
-/** How long a reader may wait for a node, and how long in all, since a new node must pull the worker's image. */
+/** How long a reader pod may wait for a node, and for its start in total, which includes pulling the image. */
 const schedulingSeconds = 120;
 const startSeconds = 600;
-/** A reader on a spot node may be lost, but one that keeps dying would do so again. */
+/** The limit on reader pods per export. A lost reader is replaced, since it may have run on a spot node. */
 const maxReaders = 3;
 const readerLifetimeSeconds = 24 * 3600;
-/**
- * A large export takes hours, but the reader of a killed CLI must release the volume. It exits after 30 idle minutes.
- */
+/** The reader's command. It exits after 30 idle minutes, so that the volume is released even if the CLI is killed. */
 const untilIdle =
   'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
 /** A CPU or memory quota rejects pods without requests and limits. */
@@ -72,7 +70,7 @@ export async function openVolume(
     );
   const isPersistent = checkpointsPersistent(worker, job.spec.checkpoint).status;
   const replace = async (lost: Pod) => {
-    // The pod would keep the volume attached to its node.
+    // Delete a lost reader, which would otherwise keep the volume attached to its node.
     if (lost !== worker) await deleteReader(client, lost);
     return await startReader(client, job, worker);
   };
@@ -210,7 +208,7 @@ async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Pr
   throw new CommandError('BadInput', `checkpoint reader pod ${name} did not start: ${startProblemOf(pod)}`);
 }
 
-/** The pod may have disappeared with its node. */
+/** Deletes a reader pod, which may already have disappeared with its node. */
 async function deleteReader(client: PodClient, { metadata: { namespace = '', name, uid = '' } }: Pod): Promise<void> {
   await client.delete(podResource, namespace, name, { uid }).catch((error: unknown) => {
     if (!isNotFound(error) && !isConflict(error)) throw error;

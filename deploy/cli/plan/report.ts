@@ -12,7 +12,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
   const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
-  // An elastic job keeps its request when it shrinks.
+  // Request enough memory for both sizes, because an elastic job keeps its request when it shrinks.
   const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
   const requestBytes = Math.max(...sizes.map(podRequestBytes));
   return [

@@ -18,7 +18,7 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
     row('limit', limitText(forecast)),
     ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(prediction, forecast, fewerPods), fewerPods)]),
     ...(withInt4 === undefined ? [] : [alternative(int4Text(forecast, withInt4), withInt4)]),
-    // The first sentence repeats the limit.
+    // Skip the first sentence, which repeats the limit.
     ...sentencesOf(advice)
       .slice(1)
       .map((sentence) => row('', sentence)),
@@ -95,7 +95,7 @@ function fewerPodsText(
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
   const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  // `steps` counts batches, so smaller ones need more steps for the same updates. `epochs` stays as it is.
+  // `steps` counts batches, so smaller batches need more steps for the same updates. `epochs` needs no change.
   const hasFixedSteps = steps !== undefined && duration === undefined;
   const settings = hasFixedSteps
     ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`

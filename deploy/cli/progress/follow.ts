@@ -23,7 +23,7 @@ export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
-  /** A dependency that cannot run on this machine. The operator keeps trying, so the job would wait forever. */
+  /** The name of a dependency that cannot run on this machine, and for which the job would wait forever. */
   strandedBy?: string;
 }
 
@@ -74,9 +74,9 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    // During a restart, a step may be that of the previous attempt, and would hide the steps that are repeated.
+    // During a restart, ignore steps: they may be the previous attempt's, and would hide the steps that are repeated.
     if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
-    // The log has every validation, and a report would overtake some of them.
+    // Take validations from the log while it streams. A report has only the latest, so earlier ones would be skipped.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
     take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
   };
@@ -84,7 +84,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     await logs.get(entry)?.close(options.signal);
     options.onEnd(entry);
   };
-  /** Ends the jobs that wait for an abandoned one, after that job has been reported. */
+  /** Ends the jobs that depend on an abandoned job, once the abandoned job's result has been printed. */
   const strandDependents = ({ state: { name, namespace } }: FollowedJob, reported: Promise<void>) => {
     for (const other of followed) {
       if (hasEnded(other) || other.state.namespace !== namespace) continue;

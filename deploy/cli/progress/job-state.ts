@@ -19,7 +19,7 @@ export interface JobState {
   phase: Phase;
   attempt: number;
   ready: number;
-  /** Includes those that do not count toward `maxRestarts`, as after an eviction. */
+  /** All restarts, including those that do not count toward `maxRestarts`, as after an eviction. */
   restarts: number;
   /** Latest report of rank 0 in this attempt. */
   report?: WorkerReport;
@@ -113,14 +113,14 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const resizes = status.elastic?.resizes ?? [];
   const { lastResize } = before;
-  // The operator replaces the entry of a growth that did not get its workers.
+  // Also compare times, because the last printed entry is replaced if its growth did not get its workers.
   const printed = resizes.findIndex(
     (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
   );
   for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
     events.push({ event: 'resize', job: state.name, from, to, message });
   if (resizes[0] !== undefined) state.lastResize = resizes[0];
-  // A short job ends before any poll of rank 0 has seen its first step.
+  // Take the event from the status if the job ended before any poll of rank 0 saw its first step.
   const { timeToFirstStep } = status.progress ?? {};
   if (state.phase === 'Succeeded' && timeToFirstStep && state.report?.timeToFirstStep === undefined)
     events.push({ event: 'firstStep', job: state.name, secondsByPhase: numbersOf(timeToFirstStep) });
@@ -133,7 +133,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   delete state.blockedBy;
   if (blockedBy !== undefined) {
     state.blockedBy = blockedBy;
-    // Rank 0's own reports show the compilation, if they arrive.
+    // Skip a message about compilation if rank 0's reports arrive, since they already show its progress.
     const isShown = state.report !== undefined && status.conditions?.some(({ reason }) => reason === 'Compiling');
     if (blockedBy !== before.blockedBy && !isShown)
       events.push({ event: 'waiting', job: state.name, message: blockedBy });
@@ -168,7 +168,7 @@ export function observeLog(state: JobState, line: LogLine): Observation {
   return { state, events: line.kind === 'output' ? [{ event: 'output', job: state.name, text: line.text }] : [] };
 }
 
-/** After a restart, rank 0 may report an older validation again. */
+/** Emits each validation only once. After a restart, rank 0 may report an older validation again. */
 function observeValidation(state: JobState, validation: LoggedValidation): Observation {
   if (validation.step <= (state.validatedStep ?? -1)) return { state, events: [] };
   const events = [{ event: 'validation', job: state.name, ...validation } as const];
@@ -214,7 +214,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
 
 const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
 
-/** Marks `warnings` as printed in `state`. Each arrives twice: in a report, and joined with others in a condition. */
+/** Returns the unprinted warnings, and marks them in `state`. Each arrives twice: in a report and in a condition. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {
   const { warned = [] } = state;
   const added = warnings.filter(
@@ -253,7 +253,7 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
   return outage ?? state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
 }
 
-/** The default of `failurePolicy.maxRestarts`, toward which an outage does not count. */
+/** A local job gives up on an outage after this many attempts, the default of `failurePolicy.maxRestarts`. */
 const maxLocalAttempts = 10;
 
 /** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
@@ -261,7 +261,7 @@ function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [], waiting } = status ?? {};
   if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
   if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
-  // Any other reason repeats the failure, which has been shown.
+  // Only these reasons add information. The others repeat the failure, which has already been shown.
   const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
   if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');

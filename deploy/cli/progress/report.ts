@@ -42,7 +42,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
   const { state, seconds, ranks } = result;
   const first = ranks[0];
   if (state.phase !== 'Succeeded') {
-    // The worker's own message has been printed with its failure.
+    // Omit the worker's own message, which was already printed with its failure.
     const printed = lastRootCause(state.failures)?.message ?? '';
     const message = printed === '' ? result.message : result.message.replace(`: ${printed}`, '');
     return [`${state.name} failed after ${formatSeconds(seconds)}${message === '' ? '' : `: ${message}`}`];
@@ -55,7 +55,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     headline(result, first),
     '',
     row('training', trainingText(state, first)),
-    // A short job may finish before its progress is read.
+    // Show the dataset summaries here if the job finished before they could be printed.
     ...(state.data ? [] : (first.data ?? [])).map((message, at) => row(at === 0 ? 'datasets' : '', message)),
     ...dataRows(ranks),
     ...startRows(state, first),
@@ -211,7 +211,7 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** The request is the predicted one, or 10 % above the measured peak if that is more. */
+/** The peak host memory per rank, and the pod's request: as predicted, or 10 % above the peak if that is more. */
 function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
   const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
   if (hosts.length === 0) return undefined;
@@ -274,7 +274,7 @@ export function nextSteps(
   const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
   const exports = results.flatMap(({ state: { name }, ranks }) => {
     const fineTuned = ranks[0]?.fineTuned;
-    // A name is looked up only in the default directory.
+    // `hayate export` looks up a job's name only in the default directory. Any other directory must be given.
     const source = isInDefaultDirectory ? name : shellQuote(directory);
     const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
     return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];

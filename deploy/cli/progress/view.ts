@@ -68,7 +68,7 @@ function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
-  // The line shows a step together with its own loss, so the step waits for the mean of all ranks.
+  // Show the step that the loss belongs to. The mean loss of all ranks arrives a little after the step.
   const step = report.lossStep ?? report.step;
   const parts = [`step ${step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
@@ -97,8 +97,8 @@ export function transferText(transfer: Transfer): string {
 const timeLeft = (seconds: number | undefined) => (seconds ? `, ${formatRoundedSeconds(seconds)} left` : '');
 
 /**
- * What rank 0 is doing to start, or for which rank it waits. It downloads while it plans and compiles. Two
- * activities leave no room for a bar.
+ * Describes what rank 0 is doing during startup, or which rank it waits for. Activities can overlap, since rank 0
+ * downloads while it plans and compiles. `share`, for a progress bar, is set only if there is a single activity.
  * @param showsTime false for a log, which gets a line whenever the text changes
  */
 function startupOf(
@@ -121,7 +121,7 @@ function startupOf(
     activities.push([`loading the weights, ${tensors}/${total} tensors${timeLeft(remainingSeconds)}`, tensors / total]);
   }
   const slowest = describeSlowest(startup);
-  // If a rank has not joined, the state of its pod says more.
+  // Name the slowest rank only if it has joined. Before that, the state of its pod is more informative.
   const isOtherAtWork = startup?.slowestRank !== 0 && startup?.phase !== 'starting' && blockedBy === undefined;
   if (slowest !== undefined && isOtherAtWork) activities.push([slowest]);
   if (activities.length === 0) return undefined;
@@ -189,7 +189,7 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
   }
 }
 
-/** Ranks run the same program, so several often fail in the same way. */
+/** Whether another rank has already reported this failure. Ranks run the same program, and often fail alike. */
 function isRepeated(failure: Extract<JobEvent, { event: 'failure' }>, { failures }: JobState): boolean {
   const first = failures.find(({ attempt, message }) => attempt === failure.attempt && message === failure.message);
   return failure.message !== '' && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);

@@ -6,7 +6,7 @@ import { type LoggedValidation, loggedValidation } from '@hayate/crds/worker-con
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 
-/** A line of a worker's log. Its own lines are JSON, so any other is output of the program or of a library. */
+/** A line of a worker's log. The worker's own lines are JSON; any other line comes from the program or a library. */
 export type LogLine =
   | { kind: 'output'; text: string }
   | { kind: 'validation'; validation: LoggedValidation }
@@ -28,12 +28,12 @@ export const workerContainer = ({ spec }: TrainingJob) =>
   spec.workers.template?.spec?.containers?.[0]?.name ?? defaultWorkerName;
 
 const retryMs = 200;
-/** The stream of a container that has exited ends by itself, unless its node is unreachable. */
+/** How long `close` waits for the last lines. An exited container's stream ends unless its node is unreachable. */
 const drainMs = 3000;
 
 /**
  * Streams the log of one pod, from when its container starts until `close`. Load balancers and restarts of the API
- * server end such streams, often like the end of a log. The stream is therefore always reopened, after its last line.
+ * server cut such streams, which often looks like the end of the log, so an ended stream is always reopened.
  */
 export class WorkerLog {
   readonly pod: string;

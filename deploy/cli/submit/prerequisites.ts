@@ -1,4 +1,4 @@
-/** Checks a job's Secrets, ConfigMaps and bucket. The workers would find them missing only after the job's wait. */
+/** Checks a job's Secrets, ConfigMaps and bucket. Its workers would notice a problem only after the job has queued. */
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
   type ConfigurationSource,

@@ -99,7 +99,7 @@ export async function readPodLogTail(
   lines: number,
 ): Promise<string[]> {
   const read = () => client.podLog(job.metadata.namespace, pod, workerContainer(job), lines);
-  // The first request may have used a connection that broke while it was idle.
+  // Retry once, because the first request may have used a connection that broke while it was idle.
   const text = await read()
     .catch(read)
     .catch(() => '');

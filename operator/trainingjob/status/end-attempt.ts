@@ -21,8 +21,8 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   const { status, nowMs } = observed;
   const termination = hasTrained(status) ? cause : withoutExcuse(cause, status);
   const attempt = status.attempt ?? 0;
-  // A survivor that gave up, or a replacement with another program or image, is no new failure. Nor is a worker that
-  // gave up on its peers during an outage.
+  // These exits do not count as new failures: a survivor that gave up waiting, a replacement with another program or
+  // image, and a worker that gave up on its peers during an outage.
   const isPeerLost = termination.class === 'peerLost';
   const hasGivenUp = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
@@ -65,7 +65,7 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
 }
 
-/** Turns the effect of an apparent outage into a failure that counts, and that quotes the service's error. */
+/** Makes an apparent outage count as a failure, for a job that has never trained. Its message quotes the service. */
 function withoutExcuse(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
@@ -83,7 +83,7 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 
 /**
  * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of a silent or
- * terminated worker then turns out to be lost, this names it as the cause, and takes back the count.
+ * terminated worker later turns out to be lost, this records the loss as the cause, and stops counting that restart.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
@@ -91,7 +91,7 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
     // The silence began shortly before the failure, and the node may be back by now.
     const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
-    // Such a failure names a survivor. The silent pod is still there, since no kubelet confirms its deletion.
+    // A `peerLost` failure names a survivor, so check the nodes of all the attempt's pods. The silent pod remains.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
     return peers.map(({ spec }) => lossOfNode(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };

@@ -5,14 +5,14 @@ import type { Plan } from '../decision.ts';
 import { isOfLostNode, lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
-/** The failures since the job last trained. One that a kubelet has dated may be a little older than that. */
+/** The failures since the job last trained, with a margin, since a kubelet may date a failure slightly earlier. */
 function failuresOfOutage({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
   return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeVerdictMs);
 }
 
-/** A sentence for each lost node on which the job has a pod, or whose loss it has not yet recovered from. */
+/** A sentence for each lost node on which the job has a pod, or from whose loss the job has not recovered yet. */
 function describeLostNodes(observed: Observed): string[] {
   const { pods, nodes } = observed;
   const failures = failuresOfOutage(observed).filter(isOfLostNode);
@@ -23,7 +23,7 @@ function describeLostNodes(observed: Observed): string[] {
   return [...new Set(losses.flatMap((loss) => loss?.message ?? []))].sort();
 }
 
-/** Why the job lacks nodes that it had. The workers notice that before Kubernetes does. */
+/** Describes the nodes that the job has lost, or else a silent worker's node, which Kubernetes notices only later. */
 export function describeMissingNodes(observed: Observed): string[] {
   const lost = describeLostNodes(observed);
   const [latest] = failuresOfOutage(observed);
@@ -51,5 +51,5 @@ export function reportLostNodes(observed: Observed, plan: Plan): Plan {
   };
 }
 
-/** As many as the message of a condition has room for. */
+/** The message of a condition has room for this many nodes. */
 const maxNamedNodes = 6;

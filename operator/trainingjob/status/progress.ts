@@ -127,7 +127,7 @@ export class ReportReader {
 
 type Worker = ReportSource['workers'][number];
 
-/** A worker that has nothing to report answers with 404. */
+/** The result of polling a worker. A 404 is an answer without a report: the worker has nothing to report yet. */
 interface Answer {
   pod: string;
   hasAnswered: boolean;

@@ -71,7 +71,7 @@ function dataCondition({ report }: Observed): DesiredCondition[] {
   return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message }];
 }
 
-/** Only a saved checkpoint clears the condition. A restart does not. */
+/** The CheckpointOverdue condition. Only a saved checkpoint clears it; a restart does not. */
 function overdueCondition({ report }: Observed): DesiredCondition[] {
   const type = 'CheckpointOverdue';
   if (report?.overdueCheckpointStep !== undefined) {
@@ -86,8 +86,8 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /**
- * The workers whose pods were removed after the group had finished training, which one successful worker proves. Worker
- * 0 then exports the model, which takes long enough for an autoscaler to remove the idle nodes of the others.
+ * The workers whose pods were removed after training ended, which is known once any worker has succeeded. Worker 0 then
+ * exports the model, which takes long enough for an autoscaler to remove the other workers' idle nodes.
  */
 export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
   const size = job.spec.workers.replicas;
