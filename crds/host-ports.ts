@@ -24,7 +24,7 @@ interface AnnotatedPod {
 
 /** The port on the pod's IP address at which clients reach `containerPort`. */
 export function publishedPort({ metadata, status }: AnnotatedPod, containerPort: number): number {
-  // On Kubernetes the annotation could only come from a pod template, which must not redirect the operator's requests.
+  // Ignore the annotation on Kubernetes, where it could only come from a template and redirect the operator.
   if (status?.podIP !== localPodIp) return containerPort;
   return Number(metadata.annotations?.[hostPortAnnotation(containerPort)] ?? containerPort);
 }

@@ -19,7 +19,7 @@ export const managedByImmutable: CelRule = {
   fieldPath: '.managedBy',
 };
 
-/** Accepts an unvalidated spec, because another controller's job is ignored even if it is invalid. */
+/** Whether another controller manages the job. Accepts an unvalidated spec, since such a job may well be invalid. */
 export function isManagedExternally(spec: unknown): boolean {
   return ((spec as { managedBy?: unknown } | undefined)?.managedBy ?? ownController) !== ownController;
 }

@@ -40,8 +40,8 @@ export function podResourcesOf(spec: Spec): PodResources {
 }
 
 /**
- * False if the spec shows that the pods cannot share the checkpoint directory. A webhook may add a volume, and a volume
- * may or may not be shared, so in those cases the workers find out.
+ * False if the spec shows that the pods cannot share the checkpoint directory. True if in doubt, since a webhook may
+ * add a volume and a volume may or may not be shared. The workers then check at startup.
  */
 export function mayShareStorage(spec: Spec): boolean {
   const { workers, checkpoint } = spec;

@@ -11,11 +11,11 @@ const minSecretLength = 8;
 
 /** Matches a URL's userinfo, even a password with an unescaped slash, but not a port as in `//host:80/@scope`. */
 const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{1,4096})@/g;
-/** A query ends before a quote or an escape, so that JSON stays valid, and before the punctuation of a sentence. */
+/** Matches a URL's query. It ends before a quote or an escape, to keep JSON valid, and before closing punctuation. */
 const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;
 const httpUrl = /https?:\/\/[^\s"\\]+/gi;
 const authorization = /(?<=\bBearer |authorization\W{1,6}(?:Basic|Token) )[\w.~+/=-]{8,}/gi;
-/** A Hugging Face token may come from a file instead of the environment. */
+/** Matches a Hugging Face token by its form, since the token may come from a file instead of the environment. */
 const hubToken = /\bhf_[A-Za-z0-9]{30,}/g;
 
 /** Masks the userinfo and the query of every URL in `text`. A presigned URL has its signature in the query. */

@@ -403,7 +403,7 @@ export const finalReport = z.object({
   model: z.string().optional(),
   /** Set by rank 0 for a Hugging Face model. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
-  /** The completions of the first prompt, before training and at the latest validation. */
+  /** The completions of the first prompt: the one before training, and the latest one. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
   /** The completions of all prompts. Set if the job only evaluates. */
   completions: z.array(z.object({ prompt: z.string(), completion: z.string() })).optional(),

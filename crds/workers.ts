@@ -141,9 +141,7 @@ const templateRules: Rule<Template>[] = [
 const pod = 'self.workers.template.spec';
 const checkpointMounts = [volumePath, `${volumePath}/`];
 
-/**
- * Rejects a spec with both `volumeClaimName` and a checkpoint volume in its template, which the claim would replace.
- */
+/** Rejects `volumeClaimName` if the template has a checkpoint volume too, which the claim would replace. */
 export const oneCheckpointVolume = {
   rule: `!has(self.checkpoint.volumeClaimName) || !has(${pod}) || ((!has(${pod}.volumes) || ${pod}.volumes.all(v, v.name != '${volumeName}')) && (!has(${pod}.containers) || size(${pod}.containers) == 0 || !has(${pod}.containers[0].volumeMounts) || ${pod}.containers[0].volumeMounts.all(m, !(m.mountPath in ${celList(checkpointMounts)}))))`,
   message: `the claim is the volume ${volumeName} at ${volumePath}; remove volumeClaimName, or use another name and path in workers.template`,

@@ -73,7 +73,7 @@ export class OtherReleases {
   }
 }
 
-/** Uses the same expiry rule as leader election. */
+/** Whether a lease is held and has not expired, by the same rule as in leader election. */
 function isLive({ lease, monotonicMs }: ObservedLease, nowMs: number): boolean {
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease.spec ?? {};
   return holderIdentity !== '' && nowMs - monotonicMs < leaseDurationSeconds * 1000;

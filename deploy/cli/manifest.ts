@@ -155,9 +155,7 @@ function readObject(
   return relative === undefined ? read : { ...read, relativeModule: relative };
 }
 
-/**
- * Resolves a built-in program's relative path parameters against `directory`. Returns the changed parameters' names.
- */
+/** Resolves a built-in program's relative paths against `directory`. Returns the names of the changed parameters. */
 function resolveParameters(
   { program, parameters = {} }: Partial<TrainingJob['spec']['training']>,
   directory: string,

@@ -26,7 +26,7 @@ export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
     const cycle = dependencyPath(job.name, job.name, dependenciesOf);
     if (cycle !== undefined)
       return [problem(`spec.dependsOn forms a cycle: ${cycle.join(' → ')}; remove one of these dependencies`)];
-    // A job with generateName cannot be found by its name, so the search starts from the job's own list.
+    // Search from the job's own dependencies, because a job with generateName cannot be found by its name.
     const awaits = (other: string) =>
       dependencyNames(job.object.spec).some((name) => name === other || dependencyPath(name, other, dependenciesOf));
     return earlierStages(job, jobs)

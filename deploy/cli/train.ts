@@ -131,7 +131,7 @@ function resumeLines(
   const omission = succeeded.length === 0 ? '' : `, and leave out what has succeeded: ${succeeded.join(', ')}`;
   return training.flatMap((followed) => {
     const { metadata } = followed.job;
-    // Progress is polled, so a job may have saved steps that were never seen.
+    // Read the step from the termination log, since a job may have saved steps that polling never saw.
     const step = readSavedStep(run, metadata.uid);
     if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;

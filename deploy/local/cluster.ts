@@ -38,7 +38,7 @@ export interface ClusterOptions {
   port?: number;
   /** Allocatable GPUs, as CUDA_VISIBLE_DEVICES ids. A shared GPU is listed once per worker that may use it. */
   gpus: readonly string[];
-  /** Workers inherit an allow-listed subset. */
+  /** The host's environment, of which workers inherit an allow-listed subset. */
   environment?: NodeJS.ProcessEnv;
   /** The operator's metrics port on 127.0.0.1. Disabled by default. */
   metricsPort?: number;

@@ -22,7 +22,7 @@ export async function execInPod(
 ): Promise<Buffer> {
   const config = new KubeConfig();
   config.loadFromString(kubeconfig);
-  // The client library has no timeouts, but passes these options on to its WebSocket.
+  // Add a handshake timeout. The client library has no timeouts, but passes these options on to its WebSocket.
   const applyOptions = config.applyToHTTPSOptions.bind(config);
   config.applyToHTTPSOptions = (options) => applyOptions(Object.assign(options, { handshakeTimeout: timeoutMs }));
   const out: Buffer[] = [];
@@ -62,7 +62,7 @@ export async function execInPod(
   return Buffer.concat(out);
 }
 
-/** The client library rejects with a WebSocket event instead of an Error. */
+/** Extracts the message of a failed exec. The client library rejects with a WebSocket event instead of an Error. */
 function reasonOf(error: unknown): string {
   const { message } = error as { message?: string };
   return message ?? String(error);

@@ -69,7 +69,7 @@ export interface Plan {
   actions: Action[];
   status: TrainingJobStatus;
   events: EventContent[];
-  /** `Nothing` only if the job trains, has finished, or is being deleted. */
+  /** What the job waits for. `Nothing` only if the job trains, has finished, or is being deleted. */
   wait: Wait | 'Nothing';
   requeueAfterMs?: number;
   reportSource?: ReportSource;

@@ -57,7 +57,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
-/** An existing job takes precedence over a recorded one of its name, because `job:NAME` also means the latest job. */
+/** The state of a dependency. An existing job wins over a recorded one, as `job:NAME` also means the latest job. */
 function observeDependency(observed: Observed, name: string): Dependency {
   const stored = existingJob(observed, name);
   if (stored === undefined) {

@@ -31,7 +31,7 @@ export async function execute(
     if (createsPods && refusal !== undefined) continue;
     if (signal.aborted) return new ApiError(0, 'Stopping', 'the operator is stopping');
     const requests = batch.filter((action) => !shouldSkip(action)).map((action) => perform(action, namespace, api));
-    // No request may outlive the reconcile, or it would race with the next one.
+    // Wait for all requests. A request that outlived this reconcile would race with the next reconcile.
     const failure = (await Promise.allSettled(requests)).find((result) => result.status === 'rejected');
     if (failure === undefined) continue;
     if (!(failure.reason instanceof ApiError)) throw failure.reason;
@@ -66,7 +66,7 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
       await api.mergePatch(networkPolicyResource, namespace, action.name, action.patch);
       return;
     case 'deletePod':
-      // While Kueue is down, its webhook rejects the patch. That must not keep a suspended job running.
+      // Ignore a failed patch. While Kueue is down, its webhook rejects patches, which must not keep a job running.
       if (action.patch) await api.mergePatch(podResource, namespace, action.name, action.patch).catch(() => undefined);
       return remove(podResource, namespace, action, api);
     case 'deleteJob':

@@ -170,7 +170,7 @@ const known: readonly (readonly [RegExp, string])[] = [
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
   // This entry comes first: if some nodes suit the pod, the taints and labels of other node pools do not matter.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
-  // Kubernetes itself taints nodes that are down, and pods must not tolerate that.
+  // Skip the taints that Kubernetes itself puts on nodes that are down, because pods must not tolerate those.
   [
     /untolerated taint(?! \{node\.(cloudprovider\.)?kubernetes\.io\/)/,
     'add a toleration for the taint to workers.template, if the job may run there',

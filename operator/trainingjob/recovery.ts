@@ -69,7 +69,7 @@ export function survivorFailures({ status, pods, nowMs }: Observed): Termination
     const state = workerState(pod, nowMs);
     if (state.kind !== 'failed' || attemptOf(pod) !== podAttemptOf(status, indexOf(pod))) return [];
     const { termination } = state;
-    // The operator itself deletes survivors that turn out to be unable to rejoin.
+    // Ignore deleted pods, because the operator itself deletes the survivors that turn out to be unable to rejoin.
     const isDeleted = pod.metadata.deletionTimestamp !== undefined && termination.class !== 'evicted';
     return isDeleted || secondaryCauses.has(termination.class) ? [] : termination;
   });

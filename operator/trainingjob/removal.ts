@@ -61,7 +61,7 @@ export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   return requeueAfterMs === undefined ? amended : waking(amended, requeueAfterMs);
 }
 
-/** The wait for a pod for which {@link isAwaited} holds. */
+/** Describes the wait for a terminating pod that blocks new pods. See {@link isAwaited}. */
 export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: Pod): Wait {
   const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
   const leftMs = isTerminating(pod) ? untilForceDeletionMs(pod, forceAfterMs, timeLeft) - forceAfterMs + 1 : 0;
@@ -110,8 +110,8 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
 }
 
 /**
- * Whether new pods wait for this pod of an earlier attempt. Fencing makes that unnecessary for safety, so they wait for
- * at most its grace period: for rank 0's final checkpoint, and for the resources that a new group needs.
+ * Whether new pods wait for this pod of an earlier attempt. They wait for rank 0's final checkpoint and for the
+ * resources that a new group needs, but at most for the pod's grace period, since fencing makes an overlap safe.
  */
 export function isAwaited(
   { timeLeft, nodes }: Observed,

@@ -353,7 +353,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   deadlineExceeded: 0,
 };
 
-/** Whether a worker has exited for a cause of its own, and was neither stopped nor left by a peer. */
+/** Whether a worker has exited for a cause of its own, and not because it was stopped or lost a peer. */
 export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
   return exitCode !== undefined && distances[kind] === 0 && kind !== 'evicted';
 }

@@ -33,7 +33,7 @@ export function findCheckpoints(source: string, selector: CheckpointSelector, on
   const found = all.flatMap(({ job, url, checkpoints }) => {
     if (url !== undefined) return [{ job, files: [url] }];
     const files = selectCheckpoints(checkpoints, selector, (file) => statSync(file).mtimeMs);
-    // A checkpoint directory may hold several jobs.
+    // Keep only the files of the newest checkpoint's job, since a checkpoint directory may hold several jobs.
     const jobPathOf = (file: string) => dirname(file).replace(/\/\d+$/, '');
     return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
   });

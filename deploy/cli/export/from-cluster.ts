@@ -62,7 +62,7 @@ export async function openVolume(
   }
   const runIn = ({ metadata, spec }: Pod, command: readonly string[]) =>
     exec({ namespace, name: metadata.name, container: spec.containers[0]?.name ?? defaultWorkerName }, command);
-  // Only an exec shows that a pod is alive, because the kubelet reports its exit seconds later.
+  // Test the pod with an exec, because the kubelet reports its exit only seconds later.
   const isAlive = (pod: Pod) =>
     runIn(pod, ['true']).then(
       () => true,
@@ -129,7 +129,7 @@ export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, se
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
 export function hasEphemeralCheckpoints({ spec }: TrainingJob, worker: Pod): boolean {
-  // The pods of a local cluster mount nothing.
+  // Check for the mount first, because the pods of a local cluster mount nothing.
   const hasVolume = worker.spec.containers[0]?.volumeMounts?.some(
     ({ mountPath }) => posix.resolve(mountPath) === volumePath,
   );

@@ -77,7 +77,7 @@ export class WorkerLog {
     }
   }
 
-  /** The API server rounds `sinceTime` down to seconds, so a reopened stream starts with lines that were shown. */
+  /** Reads the stream and skips lines already shown, which recur because the API server rounds `sinceTime` down. */
   async #read(): Promise<void> {
     let shown = this.#last && { ...this.#last };
     for await (const line of this.#open(shown?.time)) {

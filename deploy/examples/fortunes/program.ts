@@ -22,7 +22,7 @@ export default defineTraining({
       layers: [
         tf.layers.embedding({ inputDim: vocabSize, outputDim: width, inputLength: sequenceLength }),
         tf.layers.reshape({ targetShape: [sequenceLength, 1, width] }),
-        // Padding only on the left hides the later tokens.
+        // Padding only on the left keeps each position from seeing later tokens.
         tf.layers.zeroPadding2d({
           padding: [
             [contextLength - 1, 0],

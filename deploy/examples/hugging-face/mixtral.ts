@@ -19,7 +19,7 @@ export default defineArchitecture({
     sliding_window: z.int().optional(),
     router_jitter_noise: z.literal(0).optional(),
   }),
-  // Its files have older names than the modules of transformers.
+  // Mixtral's weight files use older names than its modules in transformers.
   savedKey: (name) =>
     name
       .replace('.mlp.', '.block_sparse_moe.')

@@ -28,7 +28,7 @@ export async function mlflow(trackingUri: string, { job, parameters }: CallbackC
   const create = () => post('create', { experiment_id: '0', run_name: job.name, start_time: Date.now(), tags });
   const { run_id } = (earlier ?? z.object({ run }).parse(await create()).run).info;
   const params = Object.entries(parameters).map(([key, value]) => ({ key, value: JSON.stringify(value) }));
-  // The parameters of a run cannot change.
+  // Log the parameters only for a new run, because MLflow does not allow them to change.
   await (earlier ? post('update', { run_id, status: 'RUNNING' }) : post('log-batch', { run_id, params }));
 
   return {

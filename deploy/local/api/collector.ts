@@ -76,7 +76,7 @@ function collect(backend: Backend, key: string, object: KubeObject): void {
   else backend.store.put(key, withoutOwners(object, gone));
 }
 
-/** An owner of a kind that this server does not serve counts as existing, since it cannot be looked up. */
+/** Whether an owner exists. An owner of a kind that this server does not serve is assumed to exist. */
 function lives(backend: Backend, dependent: KubeObject, ref: OwnerReference): boolean {
   const group = ref.apiVersion.includes('/') ? ref.apiVersion.split('/')[0] : '';
   if (!backend.types.some((type) => type.group === group && type.kind === ref.kind)) return true;

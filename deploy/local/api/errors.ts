@@ -23,7 +23,6 @@ interface StatusDetails {
 
 /** An error that is sent as a metav1.Status, worded as kube-apiserver words it. */
 export class StatusError extends Error {
-  /** HTTP status code. */
   readonly code: number;
   /** Machine-readable reason, for example NotFound. */
   readonly reason: string;
@@ -40,7 +39,6 @@ export class StatusError extends Error {
     this.retryable = code === 409 || code === 429 || code >= 500;
   }
 
-  /** Returns the response body. */
   toStatus(): object {
     return {
       kind: 'Status',

@@ -47,7 +47,7 @@ export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, s
   };
 }
 
-/** The local kubelet runs only the first container of a pod, and never restarts it. */
+/** Throws 400 unless the log exists. The local kubelet runs only a pod's first container, and never restarts it. */
 function refuseWithoutLog({ metadata, spec, status }: Pod, query: URLSearchParams): void {
   const first = spec.containers[0]?.name;
   const asked = query.get('container') || first;

@@ -85,7 +85,7 @@ function writeRequest(call: Call): WriteRequest {
   return { ...call.target, ...options, warnings: call.warnings };
 }
 
-/** Every Kubernetes client accepts plain JSON. `kubectl get` prefers a Table. */
+/** Chooses between a Table, which `kubectl get` asks for, and plain JSON, which every client accepts. */
 function viewOf({ target, request, query, backend }: Call): View {
   const isTable = /;\s*as=Table\b/.test(request.headers.accept ?? '');
   return { type: target.type, isTable, includeObject: query.get('includeObject'), now: backend.now() };

@@ -97,7 +97,7 @@ export class Store {
   /** Returns the changes after `version`, oldest first. Throws 410 if it was compacted or is in the future. */
   since(version: number): StoreEvent[] {
     if (version < this.#floor || version > this.#version) throw expired(version, this.#floor);
-    // Versions are consecutive.
+    // Versions are consecutive, so a version maps directly to an index in the history.
     return this.#log.slice(version - this.#floor);
   }
 
@@ -242,7 +242,7 @@ function memoryOf({ bytes, values }: Extent): number {
   return bytes + values * valueOverheadBytes;
 }
 
-/** Sorts in the same order as etcd keys. */
+/** The key of an object. These keys sort in the same order as etcd's. */
 function keyOf(namespace: string | undefined, name: string): string {
   return `${namespace ?? ''}/${name}`;
 }

@@ -44,7 +44,7 @@ interface PodRecord {
   status?: PodStatus;
   written: string;
   probe: AbortController;
-  /** Why the process was killed as hung. */
+  /** Why the process was considered hung and killed. */
   hung?: string;
   timer?: NodeJS.Timeout;
   busy: boolean;
@@ -227,7 +227,7 @@ class PodRunner {
       record.hung = `the process hung: ${reason}, so it was killed`;
       started.signal('SIGKILL');
     };
-    // Once the container is ready, its livenessProbe decides how long a pause may last.
+    // Watch for SIGSTOP only until the container is ready. Its livenessProbe then decides how long a pause may last.
     const probed = new AbortController();
     void watchStopped(started.pid, AbortSignal.any([record.probe.signal, probed.signal]), kill);
     const container = pod.spec.containers[0];

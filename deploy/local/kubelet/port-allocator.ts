@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { localPodIp } from '@hayate/crds/host-ports.ts';
 
-/** Below the ephemeral ports of Linux and macOS, so that no outgoing connection takes a port before its pod listens. */
+/** These ports are below the ephemeral range of Linux and macOS, so no outgoing connection takes one first. */
 const defaultRange = { first: 11_000, count: 5000 };
 
 /**

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { constants } from 'node:os';
 import type { LogWriter } from './logs/logs.ts';
 
-/** Executed directly, without a shell. */
+/** A command that is executed directly, without a shell. */
 export interface Command {
   file: string;
   args: string[];

@@ -81,7 +81,7 @@ export function planSync(
   }
 }
 
-/** A later DELETE may shorten the grace period, never lengthen it. */
+/** Plans the termination of a deleted pod. A later DELETE may shorten the grace period, but never lengthen it. */
 function planStop(pod: Pod, process: RunningProcess, nowMs: number): SyncPlan {
   const graceSeconds =
     pod.metadata.deletionGracePeriodSeconds ?? pod.spec.terminationGracePeriodSeconds ?? defaultGraceSeconds;

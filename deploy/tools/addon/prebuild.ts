@@ -26,7 +26,7 @@ type Log = (line: string) => void;
 
 const zig = { package: 'ziglang', version: '0.15.2', pythonVersion: '3.12' };
 
-/** By the platform that runs the build. */
+/** The Zig wheel for each platform that can run the build. */
 const zigWheels: Readonly<Record<string, Wheel>> = {
   'linux-x64': {
     ...zig,
@@ -59,7 +59,7 @@ const versionScript = path.join(import.meta.dirname, 'exports.map');
 
 const licenseFile = 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt';
 
-/** The images redistribute the plugins, whose wheels have no license file. That of jaxlib covers them. */
+/** The header wheels, plus jaxlib's license. It covers the plugins in the images, whose own wheels have none. */
 const inputs: WheelSet = {
   name: 'xla-release',
   wheels: headerWheels.wheels.map((wheel) =>

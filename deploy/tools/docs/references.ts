@@ -38,7 +38,7 @@ export function referencePages(helmValues: Schema): Record<string, string> {
   );
 }
 
-/** One section per export of `file`, followed by the types that it is the first to use. */
+/** One section per export of `file`. Each unexported type follows the first section that uses it. */
 function apiSections(file: string): string[] {
   const exported = exportsOf(file).toSorted((a, b) => a.name.localeCompare(b.name, 'en'));
   // The keyword keeps the anchors of `imageFolder` and `ImageFolder` apart.
@@ -90,7 +90,7 @@ function metricsSections(): string[] {
   const operator = new OperatorMetrics();
   operator.watchLeadership(() => false);
   operator.watchQueue('', () => 0);
-  // Only a scrape reads the rest of the source.
+  // A stub suffices for the metrics source, because only a scrape reads its other fields.
   const worker = createMetrics({ config: { job: {} }, engine: {} } as MetricsSource);
   return [
     'See [Monitoring](../guides/monitoring.md) for scraping, dashboards and example queries.',

@@ -17,7 +17,7 @@ export const notation =
   'In a type such as `{ name: string, value?: string, … }`, `?` marks an optional field, and `…` allows the other ' +
   'fields of the Kubernetes type.';
 
-/** One section with a table of fields for each object in `schema`, whose own path is `name`, unless it is inline. */
+/** Renders a section with a table of fields for each object in `schema` that is not inline. `name` is its path. */
 export function schemaSections(schema: Schema, name = ''): string[] {
   if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
   const fields = Object.entries(schema.properties ?? {});
@@ -45,7 +45,7 @@ export function schemaSections(schema: Schema, name = ''): string[] {
 
 const hasSection = (schema: Schema): boolean => schemaSections(schema).length > 0;
 
-/** Undefined unless `schema` is an object whose table would have nothing but names and simple types. */
+/** Formats an object as a one-line type if its table would hold only names and simple types. Otherwise undefined. */
 function inlineType(schema: Schema): string | undefined {
   const fields = Object.entries(schema.properties ?? {});
   const isBare = (field: Schema) =>

@@ -36,7 +36,7 @@ const copiedVerbatim = [
   'deploy/checkpoint-volume.yaml',
   'worker/engine/xla/addon',
 ];
-/** CLI messages refer to these. */
+/** The guides are packed too, because CLI messages refer to them. */
 const guides = globSync('docs/guides/*.md', { cwd: root });
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
@@ -56,7 +56,7 @@ async function main(into: string): Promise<void> {
       process.env,
       console.error,
     );
-    // Only the images contain the plugins that this license is for.
+    // Drop the license of the XLA plugins, which only the images contain.
     rmSync(path.join(path.dirname(addon), 'XLA-LICENSE.txt'));
     const sources = new Set(loaded);
     for (const file of globSync('**/*.d.ts', { cwd: staged })) {
@@ -106,7 +106,7 @@ function declareTypes(folder: string): void {
   );
   execFileSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', project], { stdio: 'inherit' });
   rmSync(project);
-  // The compiler also declares the modules that only implementations import.
+  // Delete the declarations that the entry points do not need. The compiler emits one for every imported module.
   const used = new Set(files.map((file) => path.relative(root, file).replace(/\.ts$/, '.d.ts')));
   used.add('worker/engine/tfjs/layers/register.d.ts');
   for (const file of used) {

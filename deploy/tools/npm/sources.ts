@@ -13,7 +13,7 @@ const workspaces: Readonly<Record<string, string>> = {
 };
 
 const workspaceFile = /^@hayate\/(\w+)\/(.+)$/;
-/** Any quoted file name, not only import specifiers: threads and child processes are started by file name too. */
+/** Matches any quoted .ts file name, not only imports, since threads and child processes are started by file name. */
 const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
 
 /**
@@ -37,8 +37,8 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
 }
 
 /**
- * Removes types and comments, which would only enlarge the package: editors read docstrings from the type declarations.
- * Both are first overwritten with spaces, so a run of spaces that the source has too may be in a string, and stays.
+ * Removes types and comments, which would only enlarge the package, since editors read the type declarations. Both are
+ * first overwritten with spaces. Runs of spaces are then collapsed, except the source's own, which may be in strings.
  */
 function toJavaScript(source: string): string {
   const code = stripTypeScriptTypes(source);
@@ -52,7 +52,7 @@ function toJavaScript(source: string): string {
   return blanked.replaceAll(/ {2,}/g, (spaces, at: number) => (source.startsWith(spaces, at) ? spaces : ' '));
 }
 
-/** Indentation takes 2 % of the package. That of a template literal is part of its value. */
+/** Removes indentation, which takes 2 % of the package. Template literals keep theirs, as it is part of their value. */
 function withoutIndentation(code: string): string {
   const templates: { start: number; end: number }[] = [];
   new Visitor({ TemplateLiteral: (node) => void templates.push(node) }).visit(parseSync('module.mjs', code).program);

@@ -27,7 +27,7 @@ async function packageChart({ helm }: Tools, registry: string, directory: string
     values.setIn(['monitoring', 'runbookUrl'], `${server}/${repository}/blob/v${version}/docs/guides/runbook.md`);
   writeFileSync(path.join(staged, 'values.yaml'), values.toString({ lineWidth: 0 }));
   await run([helm, 'package', staged, '--destination', staged], 'the chart could not be packaged', true);
-  // Helm's name for the archive is also that of the npm tarball.
+  // Rename the archive, because Helm gives it the same name as the npm tarball.
   const archive = path.join(directory, `hayate-chart-${version}.tgz`);
   renameSync(path.join(staged, `hayate-${version}.tgz`), archive);
   return archive;

@@ -10,7 +10,7 @@ export class Registry {
   /** As in Docker and containerd, a registry on loopback needs no TLS. */
   readonly isLoopback: boolean;
 
-  /** @throws ReleaseError unless `prefix` begins with a host. Docker would push `ml/hayate-worker` to its own hub. */
+  /** @throws ReleaseError unless `prefix` begins with a host, without which Docker would push to Docker Hub */
   constructor(prefix: string) {
     if (!registryPattern.test(prefix))
       throw new ReleaseError('--registry must be HOST[:PORT][/PATH] in lowercase, such as registry.example.com/ml');

@@ -25,7 +25,7 @@ export class CredentialsIssuer {
     const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
     this.#generated.set(key, { uid: job.uid, attempt, credentials });
     const certificateSha256 = certificateDigest(credentials.certificate);
-    // The name is unpredictable, so an existing Secret of that name comes from an earlier call.
+    // Ignore AlreadyExists: the name is unpredictable, so a Secret of that name comes from an earlier call.
     const secretName = `${job.name}-tls-${certificateSha256.slice(0, 16)}`;
     await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
       if (!isAlreadyExists(error)) throw error;

@@ -25,7 +25,7 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
   if (rank > 0 || hasOwn) return { ...pod, spec: { ...pod.spec, containers: [{ ...worker, env }, ...others] } };
   const given = claimName === undefined ? volumes.find(({ name }) => name === volumeName) : undefined;
   const source = claimName === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName } };
-  // Duplicate volume names would make the pod invalid.
+  // Drop the template's volume of the same name, because duplicate volume names would make the pod invalid.
   const otherVolumes = volumes.filter(({ name }) => name !== volumeName);
   const volumeMounts = [...elsewhere, { name: volumeName, mountPath: volumePath }];
   return {

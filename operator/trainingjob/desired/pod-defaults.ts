@@ -5,7 +5,7 @@ import type { Container, Pod } from '../../kube/core.ts';
  */
 export const volumeAccess = {
   fsGroup: 1000,
-  // Otherwise the kubelet would chown every checkpoint on each start.
+  // With the default policy, the kubelet would chown every checkpoint on each start.
   fsGroupChangePolicy: 'OnRootMismatch',
 } as const;
 

@@ -22,7 +22,7 @@ export function podName(job: Pick<Job, 'name'>, index: number, attempt: number):
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** The default grace period of an elastic job. It stops its workers to grow, and a large checkpoint takes minutes. */
+/** An elastic job's default grace period. The job stops its workers to grow, and a checkpoint can take minutes. */
 const elasticGraceSeconds = 600;
 
 type ForRank0 = Pick<WorkerConfig, 'reached'>;
@@ -77,7 +77,7 @@ function workerContainer(job: Job, config: string, workerImage: string, template
   const ports = [
     { name: 'control', containerPort: control, protocol: 'TCP' },
     { name: 'metrics', containerPort: metrics, protocol: 'TCP' },
-    // The scheduler keeps pods with the same host ports apart only if they declare them.
+    // Declare the all-reduce ports, because the scheduler avoids conflicts only between declared host ports.
     ...(isOnHost ? allReduce.map((containerPort) => ({ containerPort, protocol: 'TCP' })) : []),
   ];
   const podIp = { fieldRef: { fieldPath: 'status.podIP' } };

@@ -25,7 +25,7 @@ export interface SizeFacts {
   recentDisruptions: number;
 }
 
-/** The scheduler needs this long to try all pods. */
+/** The shortest wait before a job shrinks, because the scheduler needs this long to try all pods. */
 export const minPatienceMs = 5000;
 /** How long pods that are being deleted may take to free their nodes. */
 const shortPatienceMs = 10_000;
@@ -75,7 +75,7 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
   return Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs));
 }
 
-/** Each recent growth doubles the delay, so a flapping node takes an ever smaller share of the training time. */
+/** How long a job waits before it grows. Each recent growth doubles the delay, so a flapping node costs ever less. */
 function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderRivals }: SizeFacts): number {
   // Jobs see a new node at the same moment, so they decide in order of age, each seeing the earlier decisions.
   const turnMs = olderRivals * minPatienceMs;

@@ -119,9 +119,9 @@ export function canShrinkInstead(observed: Observed, job: Job, members: readonly
 function isReasonToShrink(pod: Pod, observed: Observed): boolean {
   const failure = schedulingFailureOf(pod);
   if (failure === undefined) return false;
-  // A smaller job would need the same volume for its rank 0.
+  // Do not shrink if rank 0 cannot reach its volume, because a smaller job would need the same volume.
   if (indexOf(pod) === 0 && (failure.blamesVolume || strandedClaimOf(pod, observed) !== undefined)) return false;
-  // Kueue decides on the next size of a job whose pods it pins to nodes.
+  // Do not shrink for a pod that Kueue has pinned to a node, because Kueue then decides on the job's next size.
   const isPinnedByKueue = isTrue(observed.status, 'Admitted') && Boolean(pod.spec.nodeSelector?.[hostnameLabel]);
   return !isPinnedByKueue;
 }
@@ -136,7 +136,7 @@ export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
-/** How many workers the job may try to add. Without Kueue, each standby pod that runs has proven room for one. */
+/** How many workers the job may try to add. Without Kueue, each running standby pod proves room for one worker. */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
   const { status, pods, standby, nodes, testimonies } = observed;
   // Do not grow while the workers may be unable to save their checkpoint.

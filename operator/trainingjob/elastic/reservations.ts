@@ -44,7 +44,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
   const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
   const worker = workerContainer(pod);
-  // A ResourceQuota refuses a pod that omits a resource which it limits.
+  // Request zero explicitly, because a ResourceQuota refuses a pod that omits a resource which the quota limits.
   const zeros = (amounts = {}) =>
     Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
   const container = {

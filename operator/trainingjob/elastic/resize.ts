@@ -78,7 +78,7 @@ function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   return Math.min(afterMs, minPatienceMs) + observed.timeLeft(`Capacity ${nodeCapacityOf(observed)}`, 0);
 }
 
-/** Whether the job is about to train on the pods that it has, so that it need not yield them. */
+/** Whether the job is about to shrink to the pods that it has, so that it need not yield them to other jobs. */
 export function isShrinking(observed: Observed): boolean {
   const { job } = observed;
   return job?.maxReplicas !== undefined && decideSize(sizeFacts(observed, job)).state === 'Short';
@@ -183,8 +183,8 @@ function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string 
 }
 
 /**
- * Adds an entry to the job's resizes. A growth after which the job has not trained is corrected instead, so that the
- * list shows no size that the job never had: 3 → 4 and 4 → 3 become 3 → 3.
+ * Adds an entry to the job's resizes. If the job has not trained since its latest growth, that entry is corrected
+ * instead, so that the list shows no size that the job never had: 3 → 4 and 4 → 3 become 3 → 3.
  */
 function resizesWith(status: TrainingJobStatus, entry: Resize): Resize[] {
   const resizes = status.elastic?.resizes ?? [];

@@ -88,7 +88,7 @@ function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
   return nodesToAvoid(job, status, nowMs)?.names ?? [];
 }
 
-/** A standby pod keeps the job's label, on which anti-affinity may rely, but has no index and no DNS name. */
+/** Builds a standby pod. It keeps the job's label, on which anti-affinity may rely, but has no index or DNS name. */
 function standbyPod(observed: Observed, job: Job, index: number, image: string): Pod {
   const attempt = observed.status.attempt ?? 0;
   const names = avoidedBy(observed, job);

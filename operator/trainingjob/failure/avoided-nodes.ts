@@ -82,7 +82,7 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
   if (avoided?.required !== true) return false;
   // A nominated pod is unschedulable only until its preemption victims have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  // A gang scheduler also rejects pods that fit, for example while Kueue is still ungating the rest of their group.
+  // Ignore pods that only wait for their gang. They may fit, as when Kueue is still ungating the rest of the group.
   return pods.some((pod) => schedulingFailureOf(pod)?.blamesGang === false);
 }
 

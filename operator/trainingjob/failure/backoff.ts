@@ -4,7 +4,7 @@ import { isOfOutage } from '../restart.ts';
 import { isOfLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
-/** So many losses of one node cause no backoff. A replacement may land on a dead node, so one loss can count twice. */
+/** The first losses of a node cause no backoff. One loss can end two attempts, if a replacement lands on that node. */
 const maxFreeLosses = 2;
 
 /** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
@@ -31,7 +31,7 @@ export function delaySeconds(
       seconds = 0;
       continue;
     }
-    // An outage gets the shortest backoff. A longer one would leave the node to other pods, and delay the recovery.
+    // An outage always gets the initial delay. A longer one would leave the node to other pods, and delay recovery.
     if (isOfOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;
@@ -39,7 +39,7 @@ export function delaySeconds(
     const timeMs = Date.parse(failure.time);
     const ranSeconds = (timeMs - previousMs) / 1000 - seconds;
     streak = ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
-    // A data error is retried only once, so the data source needs time to recover.
+    // Delay even the first retry of a data error, because there is only one, and the data source needs time to recover.
     const isImmediate = streak === 1 && failure.class !== 'dataFailed';
     const exponential = backoff.initialSeconds * backoff.factor ** Math.max(0, streak - 2);
     seconds = isImmediate ? 0 : Math.min(backoff.maxSeconds, exponential);

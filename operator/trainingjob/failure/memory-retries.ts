@@ -10,7 +10,7 @@ import type { Termination } from '../restart.ts';
 const maxRetries = 2;
 /** A retry's budget is this share of the failed plan's size. The failed budget may have been far above that size. */
 const retryShare = 0.85;
-/** The share used of a pool that other processes have left too small, or of the plan if {@link retryShare} failed. */
+/** A milder share, applied to a pool that other processes have left too small, or if no plan fit the first retry. */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
@@ -48,7 +48,7 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // A replacement pod gets a second try first. A new budget discards the survivors, which may hold the only state.
+  // During a recovery, replace the pod once more first. A new budget would discard the survivors and their state.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';

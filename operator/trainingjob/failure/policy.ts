@@ -14,8 +14,8 @@ const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
 ]);
 
 /**
- * These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. Once an
- * evicted pod is gone, nothing tells it from any other deleted pod.
+ * These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. `podDeleted`
+ * is among them because an evicted pod that is gone looks like any other deleted pod.
  */
 const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'evicted',
@@ -69,7 +69,7 @@ export function decideRestart(
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
   }
-  // The first shortage may be another tenant's doing. One that recurs without progress is the job's own.
+  // A first shortage of disk or memory may be another pod's fault. It counts if it recurs without a new checkpoint.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
   const isExcused =

@@ -3,7 +3,7 @@ import type { Resource } from '../../kube/object.ts';
 import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
 import type { GangScheduler } from './scheduler.ts';
 
-/** The scheduler places as many workers of an elastic job as fit, if that is at least its minimum. */
+/** The gang's minimum size. The scheduler places as many workers of an elastic job as fit, if that many do. */
 const minCountOf = ({ spec: { workers } }: Job) => workers.minReplicas ?? workers.replicas;
 
 const nativeSpec = (job: Job) => ({ schedulingPolicy: { gang: { minCount: minCountOf(job) } } });

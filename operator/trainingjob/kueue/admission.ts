@@ -106,8 +106,8 @@ export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
 }
 
 /**
- * Frees the quota of a finished job once its pods have freed their GPUs. The outcome must be stored first. Otherwise a
- * crash would leave an unfinished job with a finished Workload.
+ * Frees the quota of a finished job once its pods have freed their GPUs. The job's outcome must be stored first.
+ * Otherwise an operator crash would leave an unfinished job with a finished Workload.
  */
 function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
   const { status, pods, nowMs } = observed;
@@ -130,7 +130,7 @@ export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   if (isAdmitted && workload.spec.active !== false && active.length > 0 && !isFinished(status)) return plan;
 
   const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
-  // Pods that have ended by themselves keep their outcome for when the job is reconciled again.
+  // Keep the pods that have ended by themselves, so that their outcome is there when the job is reconciled again.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
   if (isFinished(status)) return adding({ ...plan, ...removal }, finishWorkload(observed, job, workload));
@@ -364,7 +364,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   return delaysMs.reduce(waking, plan);
 }
 
-/** The time for which a Workload that could not start stays on hold. It counts from the release of the quota. */
+/** How much longer a Workload that could not start stays on hold, counted from the release of its quota. */
 function backoffLeftMs({ observed, job, workload }: Queueing): number {
   if (workload === undefined || trueCondition(workload, 'Evicted')?.reason !== cannotStart) return 0;
   const durationMs = Math.min(backoffMs, job.spec.limits.startupSeconds * 1000);
@@ -429,8 +429,8 @@ function creation(queueing: Queueing): Action[] {
 }
 
 /**
- * Pod sets can change only without quota. Kueue may admit a Workload that is not on hold at any moment, so the patch of
- * the pod sets directly follows the release. If Kueue is faster, the patch fails, and the job runs with the old ones.
+ * Gives back the quota, and then at once updates the pod sets, which can change only without quota. If Kueue admits the
+ * Workload again in between, that update fails, and the job runs with the old pod sets.
  */
 function releaseQuota(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
   const followUp = hold === undefined ? specPatch(queueing, workload) : undefined;
@@ -446,7 +446,7 @@ function updateInQueue(queueing: Queueing, workload: Workload, hold: string | un
   return updatePolicy(queueing) ?? holdChange;
 }
 
-/** Undefined if the Workload has the job's current queue and pod sets. */
+/** The patch that gives the Workload the job's current queue and pod sets. Undefined if it already has them. */
 function specPatch({ job, queue, avoided, image, outdated }: Queueing, workload: Workload): Patch | undefined {
   if (outdated === undefined && avoidedNodesOf(workload).join() === avoided.join()) return undefined;
   const { metadata, spec } = desiredWorkload(job, queue, avoided, image);

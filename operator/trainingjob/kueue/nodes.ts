@@ -30,7 +30,7 @@ interface Step {
   note?: string;
 }
 
-/** Whether the job can run where Kueue has admitted it. The design note has a table of these states. */
+/** Whether the job can run where Kueue has admitted it. docs/design/operator-and-recovery.md lists these states. */
 type PlacementState =
   | { state: 'GivenUp' | 'Outgrown' | 'Unpinned' }
   | { state: 'Replacing'; replacement: Replacement }
@@ -101,7 +101,7 @@ function placementStateOf(observed: Observed, job: Job, workload: Workload): Pla
   return { state: 'Pinned', cleanup };
 }
 
-/** An entry is stale once its node is no longer assigned, or the job no longer asks to leave it. */
+/** Drops the entries of `unhealthyNodes` whose node is no longer assigned, or that the job no longer asks to leave. */
 function withoutStaleEntries(
   observed: Observed,
   job: Job,
@@ -156,7 +156,7 @@ function awaitReplacement(
 
 const answerTimeoutMs = (job: Job) => job.spec.limits.startupSeconds * 1000;
 
-/** Kueue has `limits.startupSeconds` to answer a request, and {@link searchMs} to choose another node. */
+/** Time left for the job's request: `limits.startupSeconds` for an answer, and {@link searchMs} for another node. */
 function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload): number {
   const unanswered = pendingRequest(workload);
   // The search begins with the first answer, so that an outage of Kueue does not use up its time.
@@ -166,7 +166,7 @@ function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload):
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
 
-/** When to check on a replacement that the job does not time out: Kueue's own, or one not yet requested. */
+/** When to check again on a replacement that Kueue started itself, or whose request the job has not stored yet. */
 function recheckAfterMs(job: Job, workload: Workload): number {
   return pendingRequest(workload) === undefined ? searchMs : answerTimeoutMs(job);
 }

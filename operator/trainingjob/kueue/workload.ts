@@ -35,7 +35,7 @@ export function avoidedNodesOf({ metadata }: Workload): string[] {
   return metadata.annotations?.[avoidedAnnotation]?.match(/[^,]+/g) ?? [];
 }
 
-/** A Workload always asks for the job's full size. With `minCount`, Kueue may admit fewer pods. */
+/** The pod counts of a Workload, which always asks for the full size. With `minCount`, Kueue may admit fewer pods. */
 function countsOf({ spec: { workers }, maxReplicas: count = workers.replicas }: Job): {
   count: number;
   minCount?: number;
@@ -51,7 +51,7 @@ function hashOf(job: Job): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16);
 }
 
-/** Why the Workload must not be admitted as it is. These fields are immutable while it has quota. */
+/** Why the Workload must not be admitted as it is. Its queue and pod sets cannot change while it has quota. */
 export function outdatedBecause(workload: Workload, job: Job, queue: string): string | undefined {
   if (workload.spec.queueName !== queue) return `the queue is now ${queue}`;
   return workload.metadata.annotations?.[hashAnnotation] === hashOf(job) ? undefined : 'spec.workers has changed';
@@ -115,7 +115,7 @@ function parsed(text: string | undefined): unknown {
   }
 }
 
-/** The fields that follow the job's labels, which can change at any time. */
+/** The fields of a Workload that derive from the job's labels, which can change at any time. */
 export type Policy = Pick<Workload['spec'], 'priorityClassRef' | 'maximumExecutionTimeSeconds'> & { priority: number };
 
 /** Reads the job's policy. As in Kueue, a WorkloadPriorityClass wins over the pods' PriorityClass, then the default. */

@@ -49,14 +49,14 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   );
   if (blocker !== undefined || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    // The counts are frozen during a recovery, or each survivor that becomes unready would cost a write.
+    // Freeze the worker counts during a recovery. Otherwise each survivor that becomes unready would cost a write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
     const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, job, blocker);
     const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
-  // A new job skips the attempts of a deleted one whose pods remain, since its pods would have the same names.
+  // A new job skips the attempt numbers of a deleted job whose pods remain, since the pod names would collide.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
@@ -147,7 +147,7 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
  */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  // After a deadline, the workers are healthy and would keep training. In a queue, other jobs wait for their GPUs.
+  // Always stop the workers after a deadline, since they would keep training, and in a queue, where jobs await GPUs.
   const mustStop =
     conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
   const toDelete = pods.filter((pod) => {

@@ -173,7 +173,7 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
 /** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */
 const shutdownNoticeMs = 120_000;
 
-/** How long workers get to exit after rank 0 has succeeded. A worker that missed its last message would wait on. */
+/** How long workers get to exit after rank 0 has succeeded. A worker that missed the last message would never exit. */
 const exitMs = 60_000;
 
 /**
@@ -224,7 +224,7 @@ export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings)
   return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 
-/** The job keeps running with an unreachable node, because only its kubelet may be cut off. */
+/** The conditions of a running job. It keeps running on an unreachable node, since only the kubelet may be cut off. */
 function runningConditions({ status, nodes }: Observed, members: readonly Member[]): DesiredCondition[] {
   const message = `attempt ${status.attempt}: all workers are ready`;
   const running = members.filter(({ state }) => state.kind === 'running');

@@ -1,6 +1,6 @@
-/*
+/**
  * Finds the worker that has lost contact with its group, although its pod has not failed. Both ends of a broken
- * connection accuse each other, so no single witness is believed. See docs/design/operator-and-recovery.md.
+ * connection report each other, so one worker's report is never enough. See docs/design/operator-and-recovery.md.
  */
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -13,7 +13,7 @@ import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from
 export const kubeletDelayMs = 10_000;
 const dnsCacheMs = 30_000;
 
-/** `from` has no contact with `to`. */
+/** A report that the worker `from` has no contact with the worker `to`. */
 interface Accusation {
   from: Pod;
   to: Pod;

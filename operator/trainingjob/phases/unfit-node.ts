@@ -46,7 +46,7 @@ function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly
   const { reason, message } = stuck;
   const others = members.filter((other) => areApart(pod, other) && hasRun(other));
   const fault = { reason, message, afterMs: containerRetriesMs };
-  // A survivor has pulled its image earlier, so it says nothing about the registry.
+  // For a pull error, compare only with a pod of the same attempt. A survivor pulled its image earlier.
   const witness = others.find((other) => !isPullError(reason) || attemptOf(other) === attemptOf(pod));
   if (witness) return { ...fault, class: 'nodeUnfit', message: `${message}; it runs on node ${witness.spec.nodeName}` };
   const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);

@@ -18,7 +18,7 @@ type Requirement = { key: string; operator: string; values?: string[] };
 interface Demand {
   replicas: number;
   pod: PodSpec;
-  /** Quotes the message of the scheduler or the API server. */
+  /** The job's Running message, which quotes the scheduler or the API server. */
   message: string;
 }
 
@@ -53,7 +53,7 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   return [...requests.keys()].some((name) => name === 'count/pods' || isHeld(name));
 }
 
-/** True if the `held` pods use what `other` lacks on nodes that suit `other`, and such nodes could hold all of it. */
+/** True if the `held` pods use what `other` lacks on a node that suits it, and such nodes could fit all its workers. */
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -73,7 +73,7 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
 }
 
-/** Without access to nodes, their labels are known only from the selector of the pods that run on them. */
+/** Whether two pods may share a node. Without access to Nodes, the second pod's selector stands for its labels. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }

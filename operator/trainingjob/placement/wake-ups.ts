@@ -23,7 +23,7 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     const waiting = waitingJobs(jobs.store, 'Quota', namespace).filter((job) => !isBackingOff(job));
     const oldest = waiting.sort((a, b) => (isOlder(a, b) ? -1 : 1)).slice(0, maxQuotaWakeUps);
     for (const [position, job] of oldest.entries()) queue.addAfter(keyOf(job), (position + 1) * quotaStaggerMs);
-    // The oldest job retries quickly, in case the quota controller lags.
+    // Reset the oldest job's backoff, so that it retries quickly if the quota controller lags.
     if (oldest[0] !== undefined) queue.forget(keyOf(oldest[0]));
   };
   jobs.onChange((change) => {
@@ -32,7 +32,7 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     const after = shortageIndex(change.object);
     if (before === after) return;
     if (after !== undefined) wakeHolders(jobs, queue);
-    // A job has got its quota, so there may be some left for the next.
+    // A job has stopped waiting for quota, so some quota may be left for the next job.
     else if (before !== 'Nodes') retryQuota(change.object.metadata.namespace);
   });
   pods.onChange(({ kind, object: pod }) => {

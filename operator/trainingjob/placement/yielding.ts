@@ -10,7 +10,7 @@ import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
 
-/** How long a job keeps its pods without placing another one, by its age among the competing jobs. */
+/** How long a partially placed job keeps its pods without placing another, by its age among the competing jobs. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
 
 /**

@@ -88,7 +88,7 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
   const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
-    // The silence began shortly before the failure, and the node may be back by now.
+    // Look back a little, because the silence began shortly before the failure, and the node may be back by now.
     const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
     // A `peerLost` failure names a survivor, so check the nodes of all the attempt's pods. The silent pod remains.
@@ -209,7 +209,7 @@ export function succeed(observed: Observed, job: Job): Plan {
       ? `${workers} finished ${length}`
       : `${workers} stopped early, after ${step} of ${steps ?? totalSteps} steps: ${stoppedEarly}`;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
-  // The pods of a job that was being stopped may be gone.
+  // Set the counts without reading the pods, which may be gone if the job was being stopped.
   const counts = { desired: size, created: size, ready: 0, succeeded: size, failed: 0, summary: `0/${size}` };
   const done = { ...status, restarts, workers: counts, completionTime: timestamp(nowMs) };
   const next = completeStatus(observed, done, [

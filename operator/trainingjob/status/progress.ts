@@ -140,7 +140,7 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
   return { pod, hasAnswered: response !== undefined, report: report?.job.uid === uid ? report : undefined };
 }
 
-/** A busy worker may miss one poll, and its previous testimony then stands. */
+/** Converts a poll's answer to a testimony. A busy worker may miss one poll, and then keeps its previous testimony. */
 function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): Testimony {
   const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
   if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };

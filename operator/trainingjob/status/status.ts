@@ -156,7 +156,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
-/** Without a report of the running attempt, as after an operator restart, the condition is left unchanged. */
+/** The Straggler condition. Unchanged without a report of the running attempt, as after an operator restart. */
 export function stragglerCondition(
   { report, status }: Observed,
   desired: readonly DesiredCondition[],

@@ -205,7 +205,7 @@ const byPlural: Readonly<Record<string, readonly Column[]>> = {
   leases: [column('Holder', text('spec.holderIdentity', '')), ageColumn],
 };
 
-/** Those of kube-apiserver's columns that can have a value on a local cluster. */
+/** The columns of a built-in kind: those that kube-apiserver prints and that can have a value on a local cluster. */
 export function builtInColumns({ plural }: ResourceType): readonly Column[] {
   return plural === 'events' ? event : [nameColumn, ...(byPlural[plural] ?? [ageColumn])];
 }

@@ -3,11 +3,11 @@ import type { Socket } from 'node:net';
 
 /** Server-wide limits. */
 export interface ConnectionLimits {
-  /** Unauthenticated connections. */
+  /** Maximum number of unauthenticated connections. */
   unauthenticated: number;
-  /** Authenticated connections, including watches. */
+  /** Maximum number of authenticated connections, including watches. */
   clients: number;
-  /** Total bytes buffered for slow clients. */
+  /** Maximum total bytes buffered for slow clients. */
   unreadBytes: number;
 }
 

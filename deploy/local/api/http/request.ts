@@ -258,7 +258,7 @@ export function withTimeout<T>(limitMs: number, work: () => T, attempt: (run: ()
       return attempt(() => runFor(timeout, work));
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw error;
-      // The timeout is genuine if the thread ran for at least half of the limit. Otherwise it was starved of CPU.
+      // Give up if the thread really ran for at least half of the limit. Otherwise it was starved of CPU, so retry.
       if (cpuTimeMs() - startMs >= limitMs / 2) throw timedOut(limitMs);
     }
   }

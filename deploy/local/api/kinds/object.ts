@@ -92,7 +92,7 @@ export function canonicalText(value: unknown): string {
   return JSON.stringify(value, sorted) ?? 'null';
 }
 
-/** Ignores inherited properties: field names are user input and may be `constructor`. */
+/** Reads an own field. Inherited properties are ignored, since field names are user input and may be `constructor`. */
 export function ownField(object: JsonObject, name: string): Json | undefined {
   return Object.hasOwn(object, name) ? object[name] : undefined;
 }

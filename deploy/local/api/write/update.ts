@@ -81,7 +81,7 @@ function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject)
     const message = `Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers []string{${names}}`;
     throw invalid(type, live.metadata.name, [{ reason: 'FieldValueForbidden', message, field: 'metadata.finalizers' }]);
   }
-  // Only a binding may change an immutable pod field.
+  // Skip the comparison with the old object for a binding, the only write that may change an immutable pod field.
   checkValid(type, candidate, subresource === 'binding' ? undefined : live);
   if (!hasGeneration(type) || jsonEqual(desiredState(candidate), desiredState(live))) return candidate;
   return { ...candidate, metadata: { ...candidate.metadata, generation: (live.metadata.generation ?? 0) + 1 } };
@@ -139,8 +139,8 @@ export function patchDocument(document: JsonObject, mediaType: string, body: Jso
 }
 
 /**
- * kubectl sends a strategic merge patch for any change of a core kind. Without lists and `$` directives, as for the
- * data of a ConfigMap or Secret, that is a merge patch.
+ * Whether a patch needs strategic merging. kubectl sends a strategic merge patch for any change of a core kind, but one
+ * without lists and `$` directives, as for a ConfigMap's data, is also a plain merge patch.
  */
 function isStrategic(patch: Json): boolean {
   if (!isObject(patch)) return Array.isArray(patch);

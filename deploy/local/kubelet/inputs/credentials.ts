@@ -17,7 +17,7 @@ export async function readCredentialsVolume(
   return { ok: true, credentials: { certificate, privateKey } };
 }
 
-/** Only the owner may read the files, because other users of the machine can reach the workers' ports. */
+/** Writes the files readable only by their owner, because other users of the machine can reach the workers' ports. */
 export function writeCredentials(directory: string, { certificate, privateKey }: Credentials): void {
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   writeFileSync(join(directory, credentialsFiles.certificate), certificate, { mode: 0o600 });

@@ -82,7 +82,7 @@ export function podEnvironment(
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
-  // The lowercase variable takes precedence, so the host's would override an uppercase one of the manifest.
+  // Move the host's lowercase proxy variables to uppercase. They would otherwise override those of the manifest.
   for (const name of ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY']) {
     const value = env[name.toLowerCase()];
     if (value) env[name] = value;
