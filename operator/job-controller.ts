@@ -36,7 +36,7 @@ import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/p
 import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
 import { claimKeyOf } from './trainingjob/placement/volumes.ts';
-import { wakeHolders, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
+import { requeueJobsThatMayYield, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
 /** The operator's configuration. */
@@ -185,7 +185,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     if (owner !== undefined) requeue(owner);
     else if (change?.kind !== 'update') for (const job of jobs.store.list()) requeue(keyOf(job));
   };
-  const wakeGrowers = () => {
+  const requeueJobsWaitingToGrow = () => {
     for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
   };
   const watch = <T extends KubeObject>(
@@ -206,7 +206,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     workloads: watch(kueueResources.workloads, owned),
     localQueues: watch<LocalQueue>(kueueResources.localQueues, { namespace }, (change) => {
       onChange(change);
-      wakeGrowers();
+      requeueJobsWaitingToGrow();
     }),
     flavors: watch(kueueResources.flavors),
     workloadPriorityClasses: watch(kueueResources.workloadPriorityClasses),
@@ -226,8 +226,8 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
       change?.kind === 'update' &&
       !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);
     if (isLost || isReadinessNew) onChange();
-    else wakeHolders(jobs, { add: requeue });
-    wakeGrowers();
+    else requeueJobsThatMayYield(jobs, { add: requeue });
+    requeueJobsWaitingToGrow();
   });
   const volumes = watch<PersistentVolume>(
     persistentVolumeResource,

@@ -192,7 +192,7 @@ function checkJob(raw: unknown): { object: TrainingJob; name: string } | { probl
   const checked = validateTrainingJob(named);
   const template = object.spec?.workers?.template;
   const problems = [
-    ...(checked.ok ? [] : checked.problems.map((problem) => (isGenerated ? ofGeneratedName(problem) : problem))),
+    ...(checked.ok ? [] : checked.problems.map((problem) => (isGenerated ? asGenerateNameProblem(problem) : problem))),
     ...namespaceProblems(object.metadata?.namespace),
     ...labelProblems(object.metadata, 'metadata'),
     ...[
@@ -211,7 +211,7 @@ function namespaceProblems(namespace: unknown): FieldProblem[] {
   return [{ field: 'metadata.namespace', message }];
 }
 
-function ofGeneratedName({ field, message }: FieldProblem): FieldProblem {
+function asGenerateNameProblem({ field, message }: FieldProblem): FieldProblem {
   if (field !== 'metadata.name') return { field, message };
   const description = 'metadata.generateName with its 5-character suffix';
   return { field: 'metadata.generateName', message: message.replace(field, description) };

@@ -30,7 +30,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
   const { caches, reports, api, clock, settings } = parts;
   const delays = new Delays(clock);
   const issuer = new CredentialsIssuer(api);
-  const inTurn = takingTurns();
+  const runSerially = serializeByKey();
   return async (key, signal) => {
     const heard = { report: reports.latest(key), poll: reports.poll(key), success: reports.success(key) };
     const observed = observe(key, caches, heard, clock.nowMs(), delays.of(key));
@@ -49,7 +49,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
     // Jobs that wait for quota create pods in turn. At the same time, they would split the quota and all yield again.
     const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
-    const rejection = failure ?? (await (retriesQuota ? inTurn(namespace, act) : act()));
+    const rejection = failure ?? (await (retriesQuota ? runSerially(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
     await writeStatus(observed, status, api); // Skipped if the status is unchanged.
     await recordEvents(parts, key, observed, events);
@@ -60,7 +60,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
 const createsPod = ({ kind }: Action) => kind === 'createPod';
 
 /** Returns a function that runs the tasks of each key one after another. */
-function takingTurns() {
+function serializeByKey() {
   const lasts = new Map<string, Promise<unknown>>();
   return async <T>(key: string, task: () => Promise<T>): Promise<T> => {
     const result = (lasts.get(key) ?? Promise.resolve()).then(task, task);

@@ -78,7 +78,7 @@ export interface Plan {
 }
 
 /** Returns the plan with a requeue after at most `afterMs`. */
-export function waking(plan: Plan, afterMs: number): Plan {
+export function withRequeue(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
 

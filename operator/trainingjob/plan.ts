@@ -2,7 +2,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { conditionOf, isBetweenAttempts, isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
-import { type Plan, type PlanSettings, waking } from './decision.ts';
+import { type Plan, type PlanSettings, withRequeue } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
@@ -190,7 +190,7 @@ function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): 
   const since = before.waiting?.for === wait.for ? before.waiting.since : timestamp(nowMs);
   const waiting = { for: wait.for, since, message: wait.message.slice(0, maxMessageLength) };
   const reported = { ...plan, status: { ...status, waiting } };
-  return 'leftMs' in wait && wait.leftMs > 0 ? waking(reported, wait.leftMs) : reported;
+  return 'leftMs' in wait && wait.leftMs > 0 ? withRequeue(reported, wait.leftMs) : reported;
 }
 
 /** Updates the goodput. Time spent waiting for dependencies is left out, because it says nothing about the cluster. */

@@ -5,7 +5,7 @@ import type { Pod } from '../kube/core.ts';
 import { isTrue } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, type CauseClass, indexOf, isOfOutage, type Termination, workerState } from './restart.ts';
+import { attemptOf, type CauseClass, indexOf, isCausedByOutage, type Termination, workerState } from './restart.ts';
 import { hasCurrentConfig } from './spec-change.ts';
 
 /*
@@ -45,7 +45,7 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   const { status, pods } = observed;
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
   // Outages and unfit nodes do not count: no survivor causes them, and recreating survivors would lose the snapshot.
-  const failures = earlierFailures + (isOfOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
+  const failures = earlierFailures + (isCausedByOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
   // Replace all pods of a node that seems cut off. Survivors name only one of its ranks, and Kubernetes notices late.

@@ -2,7 +2,7 @@ import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
-import { type Plan, waking } from './decision.ts';
+import { type Plan, withRequeue } from './decision.ts';
 import { isReservation } from './desired/labels.ts';
 import { cancelGrowth } from './elastic/resize.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
@@ -33,7 +33,7 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
   if (job !== undefined && pods.some(isReservation)) return cancelGrowth(observed, job, planned, message);
   const isOutage = rejection.retryable || rejection.code >= 500;
-  const plan = isOutage ? waking(planned, outageRetryMs) : planned;
+  const plan = isOutage ? withRequeue(planned, outageRetryMs) : planned;
   if (isOutage && rejection.code < 500 && observed.timeLeft('rejection', transientMs) > 0) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const isQuota = rejection.code === 403 && isQuotaExceeded(rejection.message);
@@ -44,13 +44,13 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     events: [...plan.events, warning(reason, message)],
     wait: { for: isQuota ? 'Quota' : 'APIServer', message },
   };
-  const retrying = isQuota ? waking(waits, quotaRetryMs) : waits;
+  const retrying = isQuota ? withRequeue(waits, quotaRetryMs) : waits;
   const isTemporary = isQuota || isOutage;
   const holdsResources = observed.pods.length > 0 || isTrue(status, 'Admitted');
   if (pods.length === 0 || status.attemptStartTime === undefined || (isTemporary && !holdsResources)) return retrying;
   const { startupSeconds } = job.spec.limits;
   const leftMs = observed.timeLeft('refusal', startupSeconds * 1000, Date.parse(status.attemptStartTime));
-  if (leftMs > 0) return waking(retrying, leftMs);
+  if (leftMs > 0) return withRequeue(retrying, leftMs);
   if (isTemporary) {
     const late = `attempt ${status.attempt}: after ${startupSeconds} s (limits.startupSeconds) pods are still refused`;
     return releaseNodes(observed, job, `${late} (${message})`, 'PodsRefused');

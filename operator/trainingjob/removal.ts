@@ -1,11 +1,11 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
-import { type DeletePod, type Plan, type Wait, waking } from './decision.ts';
+import { type DeletePod, type Plan, type Wait, withRequeue } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, hasRun, indexOf, isStop } from './restart.ts';
+import { attemptOf, hasRun, indexOf, isGracefulStop } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
 export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
@@ -58,7 +58,7 @@ export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   if (observed.job === undefined || terminating.length === 0) return plan;
   const { actions, requeueAfterMs } = removePods(observed, observed.job, terminating);
   const amended = { ...plan, actions: [...plan.actions, ...actions] };
-  return requeueAfterMs === undefined ? amended : waking(amended, requeueAfterMs);
+  return requeueAfterMs === undefined ? amended : withRequeue(amended, requeueAfterMs);
 }
 
 /** Describes the wait for a terminating pod that blocks new pods. See {@link isAwaited}. */
@@ -94,7 +94,7 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
   if (!hasRun(pod)) return Math.min(minGraceSeconds, own);
   // Neither a crash nor a lost node leaves a checkpoint to save.
-  const hasCrashed = failure !== undefined && !isStop(failure);
+  const hasCrashed = failure !== undefined && !isGracefulStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
   // A starting container has nothing to save either, and misses its SIGTERM. Without access to Nodes, a worker that is
   // not ready may be on a lost node, so it gets no long grace period.

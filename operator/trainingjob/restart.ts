@@ -359,7 +359,7 @@ export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
 }
 
 /** Whether a worker has failed only because a shared service was down. */
-export function isOfOutage({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
+export function isCausedByOutage({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
   return reason === serviceUnavailable || kind === 'imageUnavailable';
 }
 
@@ -396,7 +396,7 @@ const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
   'deadlineExceeded',
 ]);
 
-export function isStop(failure: Failure): boolean {
+export function isGracefulStop(failure: Failure): boolean {
   return gracefulCauses.has(failure.class);
 }
 

@@ -68,8 +68,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members, outage?.message) };
   if (outage) return waiting(outage, leftMs);
   const hasRunAll = members.every(({ pod }) => hasRun(pod));
-  const ofWorkers = describeSlowest(observed.preparation) ?? 'the workers run, and have not begun to train';
-  const usual = hasRunAll ? ofWorkers : 'the kubelets are starting the workers';
+  const workerActivity = describeSlowest(observed.preparation) ?? 'the workers run, and have not begun to train';
+  const usual = hasRunAll ? workerActivity : 'the kubelets are starting the workers';
   const message = obstacle?.message ?? `attempt ${attempt}: ${usual}`;
   return waiting({ for: hasRunAll ? 'Workers' : 'Pod', message, leftMs }, leftMs);
 }
@@ -94,7 +94,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
     if (state.kind !== 'waiting') continue;
     const problem = state.problem ?? sandboxProblem(pod);
     if (problem === undefined) continue;
-    const subject = subjectOf(pod, status);
+    const subject = waitCauseOf(pod, status);
     const isUsual = subject === 'Queue' || state.problem === undefined;
     const sinceMs = scheduledMs(pod) ?? Date.parse(pod.metadata.creationTimestamp ?? '');
     const leftMs = isUsual ? observed.timeLeft('usual delay', usualDelayMs, sinceMs) : 0;
@@ -105,8 +105,8 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
   const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
   // Report an outage only once all workers run, since a lookup of a pod that has not started can look like one.
   if (outage === undefined || !members.every((member) => hasRun(member.pod))) return { recheckMs };
-  const isNewOfDns = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
-  const leftMs = isNewOfDns ? observed.timeLeft('new name', usualDelayMs) : 0;
+  const isNewDnsOutage = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
+  const leftMs = isNewDnsOutage ? observed.timeLeft('new name', usualDelayMs) : 0;
   if (leftMs > 0) return { recheckMs: Math.min(recheckMs, leftMs) };
   return { obstacle: { for: outage.service, message: describe(pod, outage.message) }, recheckMs };
 }
@@ -114,7 +114,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
 /** What a pod waits for. A pull error blames the registry only if the job has trained: the name may be misspelled. */
-function subjectOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
+function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
   return schedulingFailureOf(pod)?.blamesVolume ? 'Volume' : 'Node';

@@ -68,7 +68,7 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
   }
   const checkpointPath = path.resolve(volumePath, directory);
   const volume = volumeAt(pod, checkpointPath);
-  if (volume === undefined || isOfPod(volume)) {
+  if (volume === undefined || isDeletedWithPod(volume)) {
     const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
     return { type: 'CheckpointsPersistent', status: false, reason: 'NoVolume', message };
   }
@@ -86,7 +86,7 @@ export function sharedStorageProblem(job: Job): string | undefined {
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
 }
 
-function isOfPod({ emptyDir, ephemeral }: Volume): boolean {
+function isDeletedWithPod({ emptyDir, ephemeral }: Volume): boolean {
   return emptyDir !== undefined || ephemeral !== undefined;
 }
 

@@ -20,7 +20,7 @@ export interface SizeFacts {
   /** How often the job has tried to grow in the last hours, whether or not it got the workers. */
   recentGrowths: number;
   /** The number of older jobs in Kueue that also wait to grow, and so may want the same nodes. */
-  olderRivals: number;
+  olderCompetitors: number;
   /** The number of recent attempts that ended with an eviction or a lost node. */
   recentDisruptions: number;
 }
@@ -76,8 +76,8 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
 }
 
 /** How long a job waits before it grows. Each recent growth doubles the delay, so a flapping node costs ever less. */
-function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderRivals }: SizeFacts): number {
+function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderCompetitors }: SizeFacts): number {
   // Jobs see a new node at the same moment, so they decide in order of age, each seeing the earlier decisions.
-  const turnMs = olderRivals * minPatienceMs;
+  const turnMs = olderCompetitors * minPatienceMs;
   return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths + turnMs;
 }

@@ -5,7 +5,7 @@ import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
-import { lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
@@ -40,14 +40,14 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   // A partially scheduled job releases its nodes after this time, so the job has to shrink earlier.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
-  const rivals = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
+  const competitors = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
   return {
     replicas,
     sizes: usableSizes(minReplicas, job.maxReplicas ?? replicas, excluded),
     admitted: offer?.admitted,
     placed: placedWorkers(observed, replicas),
     spare,
-    olderRivals: rivals.filter((other) => isOlder(other, observed.stored)).length,
+    olderCompetitors: competitors.filter((other) => isOlder(other, observed.stored)).length,
     holdMs,
     startupMs: startupMsOf(status),
     abortedStartMs: abortedStartMsOf(status),
@@ -69,7 +69,7 @@ function startupMsOf(status: TrainingJobStatus): number | undefined {
 function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): number | undefined {
   const first = failures?.at(-1);
   // Subtract the time that Kubernetes takes to notice a lost node.
-  return first && (Date.parse(first.time) - nodeVerdictMs - Date.parse(startTime) || 0);
+  return first && (Date.parse(first.time) - nodeLossDetectionMs - Date.parse(startTime) || 0);
 }
 
 /** Whether Kueue manages the job, admitted or not. */

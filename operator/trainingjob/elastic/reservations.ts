@@ -7,7 +7,7 @@ import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
-import { type Action, type Plan, waking } from '../decision.ts';
+import { type Action, type Plan, withRequeue } from '../decision.ts';
 import { reservationLabels } from '../desired/labels.ts';
 import { withPreference } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
@@ -108,5 +108,5 @@ export function deleteStaleReservations(observed: Observed, plan: Plan): Plan {
     ({ metadata: { name, uid = '' } }): Action => ({ kind: 'deletePod', name, uid, graceSeconds: 0 }),
   );
   const amended = { ...plan, actions: [...plan.actions, ...deletions] };
-  return leftMs > 0 && leftMs < Infinity ? waking(amended, leftMs) : amended;
+  return leftMs > 0 && leftMs < Infinity ? withRequeue(amended, leftMs) : amended;
 }

@@ -18,7 +18,7 @@ import {
   normal,
   warning,
 } from '../conditions.ts';
-import { type Plan, waking } from '../decision.ts';
+import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { usableSizes } from '../desired/size.ts';
 import type { Observed } from '../observe.ts';
@@ -65,7 +65,7 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
   const delayLeftMs = decision.afterMs + observed.timeLeft(timer, 0);
   const settlingMs = decision.state === 'Short' ? nodesSettleInMs(observed, decision) : 0;
   const leftMs = Math.max(delayLeftMs, settlingMs);
-  if (leftMs > 0) return waking(report(plan), leftMs);
+  if (leftMs > 0) return withRequeue(report(plan), leftMs);
   return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(observed, job, decision));
 }
 

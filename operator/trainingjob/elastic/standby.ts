@@ -7,7 +7,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
 import { isFinished, normal } from '../conditions.ts';
-import { type Action, type Plan, waking } from '../decision.ts';
+import { type Action, type Plan, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
@@ -55,7 +55,7 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
     ...failed.filter((pod) => retryLeftMs(pod) <= 0),
   ]);
   const delaysMs = [...failed.map(retryLeftMs), removal.requeueAfterMs ?? 0].filter((ms) => ms > 0);
-  return delaysMs.reduce(waking, { ...plan, actions: [...removal.actions, ...plan.actions] });
+  return delaysMs.reduce(withRequeue, { ...plan, actions: [...removal.actions, ...plan.actions] });
 }
 
 /**
@@ -73,7 +73,7 @@ export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
   const leftMs = observed.timeLeft('standby pause', pauseMs, Date.parse(standbyReleaseTime));
-  if (leftMs > 0 && !hasNewNodes(observed)) return waking(plan, leftMs);
+  if (leftMs > 0 && !hasNewNodes(observed)) return withRequeue(plan, leftMs);
   return { ...plan, status: { ...plan.status, elastic } };
 }
 
@@ -106,11 +106,11 @@ function standbyPod(observed: Observed, job: Job, index: number, image: string):
       labels: { ...ownLabels, ...labelsOf(job, 'standby') },
       annotations: { ...worker.metadata.annotations, [avoidedAnnotation]: names.join() },
     },
-    spec: { ...spec, terminationGracePeriodSeconds: 5, containers: containers.with(0, idling(containers[0]!)) },
+    spec: { ...spec, terminationGracePeriodSeconds: 5, containers: containers.with(0, idleContainer(containers[0]!)) },
   };
 }
 
-function idling(worker: Container): Container {
+function idleContainer(worker: Container): Container {
   const {
     readinessProbe: _readiness,
     livenessProbe: _liveness,

@@ -19,10 +19,10 @@ export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
  */
 function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
   // Running out of memory is not the node's fault. The job gets a smaller plan or more workers instead.
-  return node !== undefined && comparable.has(kind) && reason !== 'OOMKilled';
+  return node !== undefined && nodeAttributableCauses.has(kind) && reason !== 'OOMKilled';
 }
 
-const comparable: ReadonlySet<string> = new Set<CauseClass>([
+const nodeAttributableCauses: ReadonlySet<string> = new Set<CauseClass>([
   'killed',
   'unknown',
   'podFailed',
@@ -31,8 +31,8 @@ const comparable: ReadonlySet<string> = new Set<CauseClass>([
 ]);
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
-  const isOfDevice = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
-  return isOfDevice || kind === 'nodeUnfit' || reason === 'UnexpectedAdmissionError' || reason === linkDown;
+  const isDeviceClass = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
+  return isDeviceClass || kind === 'nodeUnfit' || reason === 'UnexpectedAdmissionError' || reason === linkDown;
 }
 
 function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {
@@ -51,7 +51,7 @@ export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: nu
   return { names: [...names].sort(), required: conditionOf(status, 'Restarting')?.reason !== avoidedNodesNeeded };
 }
 
-const uncompared: ReadonlySet<string> = new Set<CauseClass>([
+const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
   'imageUnavailable',
   'storage',
   'noSpace',
@@ -63,7 +63,7 @@ const uncompared: ReadonlySet<string> = new Set<CauseClass>([
  * other nodes, so the job neither waits nor shrinks because of these nodes.
  */
 export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  const failures = recentFailures(status, nowMs).filter((each) => uncompared.has(each.class));
+  const failures = recentFailures(status, nowMs).filter((each) => inconclusiveCauses.has(each.class));
   const names = [...new Set(failures.flatMap(({ node }) => node ?? []))];
   return names.length === 0 ? undefined : { names, required: false };
 }

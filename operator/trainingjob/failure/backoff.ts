@@ -1,7 +1,7 @@
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Job } from '../desired/labels.ts';
-import { isOfOutage } from '../restart.ts';
-import { isOfLostNode } from './lost-nodes.ts';
+import { isCausedByOutage } from '../restart.ts';
+import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
 /** The first losses of a node cause no backoff. One loss can end two attempts, if a replacement lands on that node. */
@@ -26,13 +26,13 @@ export function delaySeconds(
   let seconds = 0;
   let previousMs = Number.NEGATIVE_INFINITY;
   for (const failure of newestFirst.toReversed()) {
-    const losses = newestFirst.filter((each) => each.node === failure.node && isOfLostNode(each));
+    const losses = newestFirst.filter((each) => each.node === failure.node && isCausedByLostNode(each));
     if (losses.slice(-maxFreeLosses).includes(failure)) {
       seconds = 0;
       continue;
     }
     // An outage always gets the initial delay. A longer one would leave the node to other pods, and delay recovery.
-    if (isOfOutage(failure)) {
+    if (isCausedByOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;
     }

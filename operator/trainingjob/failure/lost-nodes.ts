@@ -17,7 +17,7 @@ export interface NodeLoss {
 }
 
 /** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
-export const nodeVerdictMs = 60_000;
+export const nodeLossDetectionMs = 60_000;
 
 /** The taints that the cloud controller and an administrator, respectively, put on a machine that is turned off. */
 const shutdownTaints = ['node.cloudprovider.kubernetes.io/shutdown', 'node.kubernetes.io/out-of-service'];
@@ -75,7 +75,7 @@ export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): bool
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
 }
 
-export function isOfLostNode({ class: kind, reason }: Failure): boolean {
+export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {
   return kind === 'evicted' && lossReasons.some((each) => each === reason);
 }
 

@@ -5,7 +5,7 @@ import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/t
 import { conditionOf } from '../conditions.ts';
 import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { type CauseClass, capitalised, isOfOutage, type Termination } from '../restart.ts';
+import { type CauseClass, capitalised, isCausedByOutage, type Termination } from '../restart.ts';
 
 const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   ...permanentClasses,
@@ -73,7 +73,7 @@ export function decideRestart(
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
   const isExcused =
-    isMemoryRetry || isOfOutage(termination) || (uncountedCauses.has(termination.class) && !isOwnShortage);
+    isMemoryRetry || isCausedByOutage(termination) || (uncountedCauses.has(termination.class) && !isOwnShortage);
   const counted = action === undefined ? !isExcused : action === 'Restart';
   if (counted && restarts >= policy.maxRestarts) {
     const used =

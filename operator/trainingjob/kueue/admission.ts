@@ -23,7 +23,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Action, type Patch, type Plan, waking } from '../decision.ts';
+import { type Action, type Patch, type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -82,7 +82,7 @@ interface Queueing {
 export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
-  if (isFinished(plan.status)) return adding(plan, finishWorkload(observed, job, workload));
+  if (isFinished(plan.status)) return withActions(plan, finishWorkload(observed, job, workload));
   const hasPods = observed.pods.some((pod) => isAwaited(observed, job, pod, false));
   const requested = requestedQueueOf(observed, job, kueue, workload, hasPods);
   if (requested === undefined) return withoutQueue(observed, plan, workload);
@@ -96,13 +96,13 @@ export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
   const unavailable = apiProblem(queueing);
   if (job.spec.suspend) {
     const suspended = withAdmitted(observed, plan, false, { reason: 'Suspended', message: 'spec.suspend is true' });
-    return unavailable ? suspended : adding(suspended, workloadActions(queueing));
+    return unavailable ? suspended : withActions(suspended, workloadActions(queueing));
   }
   if (unavailable) return hasPods ? withoutNewPods(observed, plan, unavailable) : wait(queueing, unavailable);
   const problem = admissionProblem(queueing);
   if (problem === undefined) return run(queueing, workload!, plan);
   const allowingAvoidedNodes = workload && afterFailedReplacement(observed, job, workload);
-  return allowingAvoidedNodes ?? adding(wait(queueing, problem), workloadActions(queueing));
+  return allowingAvoidedNodes ?? withActions(wait(queueing, problem), workloadActions(queueing));
 }
 
 /**
@@ -133,11 +133,11 @@ export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   // Keep the pods that have ended by themselves, so that their outcome is there when the job is reconciled again.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
-  if (isFinished(status)) return adding({ ...plan, ...removal }, finishWorkload(observed, job, workload));
+  if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, job, workload));
   const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, job, pod, false));
   const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
   const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
-  return withAdmitted(observed, adding({ ...plan, ...removal }, hold), false, problem);
+  return withAdmitted(observed, withActions({ ...plan, ...removal }, hold), false, problem);
 }
 
 /** The LocalQueue that the job asks for. Undefined if it runs without Kueue. */
@@ -296,7 +296,10 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
   );
   const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
   // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
-  return adding(admitted, [...ungate(observed.pods, workload), ...nextWrite(queueing, workload, plan, statusPatch)]);
+  return withActions(admitted, [
+    ...ungate(observed.pods, workload),
+    ...nextWrite(queueing, workload, plan, statusPatch),
+  ]);
 }
 
 /**
@@ -361,7 +364,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   const recheck = avoided.length > 0 && { requeueAfterMs: avoidanceRecheckMs };
   const plan = withAdmitted(observed, { ...recheck, ...removal, ...inQueue, status: next }, false, problem);
   const delaysMs = [backoffLeftMs(queueing), evaluationLeftMs(queueing)].filter((ms) => ms > 0);
-  return delaysMs.reduce(waking, plan);
+  return delaysMs.reduce(withRequeue, plan);
 }
 
 /** How much longer a Workload that could not start stays on hold, counted from the release of its quota. */
@@ -468,7 +471,7 @@ function withAdmitted(observed: Observed, plan: Plan, isAdmitted: boolean, { rea
   return { ...plan, status, events: isNew ? [event, ...plan.events] : plan.events };
 }
 
-function adding(plan: Plan, actions: Action[]): Plan {
+function withActions(plan: Plan, actions: Action[]): Plan {
   return { ...plan, actions: [...plan.actions, ...actions] };
 }
 

@@ -1,7 +1,7 @@
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { assignedHostnames, trueCondition, type Workload } from '../../kube/kueue.ts';
 import { conditionOf, hasGivenUp, isBetweenAttempts } from '../conditions.ts';
-import { type Plan, waking } from '../decision.ts';
+import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
@@ -148,7 +148,7 @@ function awaitReplacement(
   const { status, nowMs } = observed;
   const note = `; Kueue is replacing node ${node}`;
   const leftMs = isOwnRequest ? ownRequestLeftMs(observed, job, workload) : recheckAfterMs(job, workload);
-  if (leftMs > 0) return { plan: waking(waiting, leftMs), statusPatch: request, note };
+  if (leftMs > 0) return { plan: withRequeue(waiting, leftMs), statusPatch: request, note };
   const hasRecurringFaults = nodesWithRecurringFaults(status, nowMs).includes(node);
   if (!hasRecurringFaults) return { plan: allowAvoidedNodes(observed, job, [node]) };
   return { plan: waiting, statusPatch: evict(workload, 'NodeFailures', `node ${node} was not replaced`, nowMs), note };
@@ -203,9 +203,9 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   // Wait for terminating pods on the node: Kueue reassigns it at once, but they may still be saving a checkpoint.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
-  if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return waking(plan, waitMs);
+  if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return withRequeue(plan, waitMs);
   const leftMs = observed.timeLeft(`schedule ${pod.metadata.name}`, waitMs);
-  if (leftMs > 0 && !isOverdue) return waking(plan, leftMs);
+  if (leftMs > 0 && !isOverdue) return withRequeue(plan, leftMs);
   const cause = schedulingFailureOf(pod)?.message;
   const message = `the node that Kueue assigned cannot take the pod, so the job asks for another: ${cause}`;
   const termination = podTermination(pod, 'unschedulable', 'Unschedulable', message, observed.nowMs);
@@ -218,7 +218,7 @@ function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(status) || isBetweenAttempts(plan.status)) return plan;
   if (!pods.some((pod) => isActive(pod) && schedulingFailureOf(pod))) return plan;
   const leftMs = observed.timeLeft('schedule', job.spec.limits.startupSeconds * 1000);
-  if (leftMs > 0) return waking(plan, leftMs);
+  if (leftMs > 0) return withRequeue(plan, leftMs);
   return releaseNodes(observed, job, conditionOf(plan.status, 'Running')?.message ?? '');
 }
 

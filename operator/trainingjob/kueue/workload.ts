@@ -61,7 +61,7 @@ export function outdatedBecause(workload: Workload, job: Job, queue: string): st
  * A container as Kueue should count it. Requests default to limits here, because Kueue, unlike the API server, would
  * apply a LimitRange first. Variables are dropped: they do not affect scheduling, and may hold secrets.
  */
-function asBooked({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
+function forWorkload({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
   return {
     ...container,
     env: [],
@@ -73,7 +73,10 @@ function asBooked({ resources: { limits, requests, ...others } = {}, ...containe
 export function desiredWorkload(job: Job, queueName: string, avoided: string[], image: string): Workload {
   const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
   const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
-  const containers = { containers: spec.containers.map(asBooked), initContainers: spec.initContainers?.map(asBooked) };
+  const containers = {
+    containers: spec.containers.map(forWorkload),
+    initContainers: spec.initContainers?.map(forWorkload),
+  };
   const annotation = (name: string) => metadata.annotations?.[`${kueueGroup}/podset-${name}`];
   const topologyRequest = {
     required: annotation('required-topology'),

@@ -13,7 +13,7 @@ import {
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Plan, type Wait, waking } from '../decision.ts';
+import { type Plan, type Wait, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
@@ -23,7 +23,7 @@ import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { pendingRecovery, replacedIn, survivorFailures } from '../recovery.ts';
 import { isAwaited, isTerminating, type Removal, removePods, waitForEnd } from '../removal.ts';
-import { attemptOf, indexOf, isStop, workerState } from '../restart.ts';
+import { attemptOf, indexOf, isGracefulStop, workerState } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
@@ -96,7 +96,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
 export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nodes, nowMs }: Observed): boolean {
   const first = groupAttemptOf(status);
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
-  if (failure !== undefined && !isStop(failure)) return false;
+  if (failure !== undefined && !isGracefulStop(failure)) return false;
   const hasSucceeded = (pod: Pod) => workerState(pod, nowMs).kind === 'succeeded';
   const group = pods.filter((pod) => attemptOf(pod) >= first);
   if (succeededAttempt < first && !group.some((pod) => indexOf(pod) === 0 && hasSucceeded(pod))) return false;
@@ -167,7 +167,7 @@ export function cleanUp(observed: Observed, job: Job): Plan {
   const ttl = cleanup.ttlSecondsAfterFinished;
   if (ttl === undefined) return plan;
   const leftMs = observed.timeLeft('ttl', ttl * 1000, Date.parse(status.completionTime ?? timestamp(nowMs)));
-  if (leftMs > 0) return waking(plan, leftMs);
+  if (leftMs > 0) return withRequeue(plan, leftMs);
   return { ...plan, actions: [{ kind: 'deleteJob', name: job.name, uid: job.uid }] };
 }
 

@@ -17,7 +17,7 @@ import { desiredService, serviceRepair } from '../desired/service.ts';
 import { canShrinkInstead } from '../elastic/facts.ts';
 import { onReservedNode } from '../elastic/reservations.ts';
 import { capacityWaitMs, doubtedNodes, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import { isRecovering, replacedIn } from '../recovery.ts';
@@ -161,7 +161,7 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
     const loss = lossOfPodNode(pod, nodes);
     if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
   }
-  const leftMs = observed.timeLeft('node verdict', nodeVerdictMs + (isNotice ? shutdownNoticeMs : 0));
+  const leftMs = observed.timeLeft('node verdict', nodeLossDetectionMs + (isNotice ? shutdownNoticeMs : 0));
   if (!isFinished(plan.status) || leftMs <= 0) return plan;
   const message = `attempt ${status.attempt}: ${cause.message}; the job fails unless Kubernetes reports a lost node`;
   const reason = isNotice ? 'Terminated' : 'Unresponsive';
@@ -254,7 +254,7 @@ function volumeCondition(
 }
 
 /** How many workers are polled: enough to outvote one faulty node, even if the operator cannot reach another node. */
-const maxWitnesses = 5;
+const maxPolledWorkers = 5;
 
 function reportSource(
   { uid, spec: jobSpec }: Job,
@@ -271,7 +271,10 @@ function reportSource(
   // Poll rank 0, the newest replacement, and then one worker of each node before a second worker of any node.
   const byNode = Map.groupBy([zero.pod, ...others], ({ spec }) => spec.nodeName);
   const ofEachNode = [...byNode.values()].map(([pod]) => pod!);
-  const witnesses = [...new Set([zero.pod, ...others.slice(0, 1), ...ofEachNode, ...others])].slice(0, maxWitnesses);
+  const witnesses = [...new Set([zero.pod, ...others.slice(0, 1), ...ofEachNode, ...others])].slice(
+    0,
+    maxPolledWorkers,
+  );
   const { metrics } = portsOf(jobSpec);
   const workers = witnesses.map((pod) => ({
     pod: pod.metadata.name,

@@ -31,7 +31,7 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     const before = shortageIndex(change.before);
     const after = shortageIndex(change.object);
     if (before === after) return;
-    if (after !== undefined) wakeHolders(jobs, queue);
+    if (after !== undefined) requeueJobsThatMayYield(jobs, queue);
     // A job has stopped waiting for quota, so some quota may be left for the next job.
     else if (before !== 'Nodes') retryQuota(change.object.metadata.namespace);
   });
@@ -41,6 +41,6 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
 }
 
 /** Requeues the waiting jobs that have pods, since they may have to yield now. */
-export function wakeHolders(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
+export function requeueJobsThatMayYield(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
   for (const job of jobs.store.list()) if (shortageIndex(job) !== undefined && hasPods(job)) queue.add(keyOf(job));
 }

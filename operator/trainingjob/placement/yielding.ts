@@ -1,7 +1,7 @@
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
-import { type Plan, waking } from '../decision.ts';
+import { type Plan, withRequeue } from '../decision.ts';
 import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
@@ -48,7 +48,7 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   // The counts are part of the timer's name, so that each newly placed pod restarts the delay.
   const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled.length}`, 0);
   const leftMs = (isBehind ? 0 : holdMsOf(stored, competitors)) - stalledMs;
-  if (leftMs > 0) return waking(plan, leftMs);
+  if (leftMs > 0) return withRequeue(plan, leftMs);
   const cause = conditionOf(plan.status, 'Running')?.message ?? '';
   return yieldToOthers({ ...observed, status: plan.status }, job, cause);
 }

@@ -6,7 +6,7 @@ import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
-import { lossOfNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { lossOfNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
 import { decideRestart, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -19,7 +19,7 @@ import { completeStatus, countWorkers } from './status.ts';
 /** Ends an attempt in which a worker failed: the job fails, or restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, cause: Termination): Plan {
   const { status, nowMs } = observed;
-  const termination = hasTrained(status) ? cause : withoutExcuse(cause, status);
+  const termination = hasTrained(status) ? cause : asCountedFailure(cause, status);
   const attempt = status.attempt ?? 0;
   // These exits do not count as new failures: a survivor that gave up waiting, a replacement with another program or
   // image, and a worker that gave up on its peers during an outage.
@@ -66,7 +66,7 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
 }
 
 /** Makes an apparent outage count as a failure, for a job that has never trained. Its message quotes the service. */
-function withoutExcuse(cause: Termination, { waiting }: TrainingJobStatus): Termination {
+function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
   return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
@@ -89,13 +89,13 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
   const { failures = [], restarts, conditions = [] } = status;
   const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
     // Look back a little, because the silence began shortly before the failure, and the node may be back by now.
-    const sinceMs = Date.parse(time) - nodeVerdictMs / 2;
+    const sinceMs = Date.parse(time) - nodeLossDetectionMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
     // A `peerLost` failure names a survivor, so check the nodes of all the attempt's pods. The silent pod remains.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
     return peers.map(({ spec }) => lossOfNode(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };
-  const failure = failures.find((each) => nowMs - Date.parse(each.time) < 5 * nodeVerdictMs && lossBehind(each));
+  const failure = failures.find((each) => nowMs - Date.parse(each.time) < 5 * nodeLossDetectionMs && lossBehind(each));
   if (failure === undefined || restarts === undefined || restarts.counted <= (restarts.recovered ?? 0)) return status;
   if (job.spec.failurePolicy.rules?.some((rule) => matches(rule, failure))) return status;
   const loss = lossBehind(failure)!;

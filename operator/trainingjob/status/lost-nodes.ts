@@ -2,20 +2,20 @@
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
-import { isOfLostNode, lossOfNode, lossOfPodNode, nodeVerdictMs } from '../failure/lost-nodes.ts';
+import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
 /** The failures since the job last trained, with a margin, since a kubelet may date a failure slightly earlier. */
-function failuresOfOutage({ status }: Observed): Failure[] {
+function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
-  return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeVerdictMs);
+  return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeLossDetectionMs);
 }
 
 /** A sentence for each lost node on which the job has a pod, or from whose loss the job has not recovered yet. */
 function describeLostNodes(observed: Observed): string[] {
   const { pods, nodes } = observed;
-  const failures = failuresOfOutage(observed).filter(isOfLostNode);
+  const failures = failuresSinceTraining(observed).filter(isCausedByLostNode);
   const losses = [
     ...pods.map((pod) => lossOfPodNode(pod, nodes)),
     ...failures.map(({ node }) => lossOfNode(nodes, node)),
@@ -26,7 +26,7 @@ function describeLostNodes(observed: Observed): string[] {
 /** Describes the nodes that the job has lost, or else a silent worker's node, which Kubernetes notices only later. */
 export function describeMissingNodes(observed: Observed): string[] {
   const lost = describeLostNodes(observed);
-  const [latest] = failuresOfOutage(observed);
+  const [latest] = failuresSinceTraining(observed);
   const isSilent = latest?.class === 'unresponsive' && latest.node !== undefined;
   return lost.length === 0 && isSilent ? [`the worker on node ${latest.node} has stopped responding`] : lost;
 }
