@@ -62,7 +62,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
   // The timer's name includes the target size, so a new target restarts the delay, but a new `afterMs` does not.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
-  const delayLeftMs = decision.afterMs + observed.timeLeft(timer, 0);
+  const elapsedMs = -observed.timeLeft(timer, 0);
+  const delayLeftMs = decision.afterMs - elapsedMs;
   const settlingMs = decision.state === 'Short' ? nodesSettleInMs(observed, decision) : 0;
   const leftMs = Math.max(delayLeftMs, settlingMs);
   if (leftMs > 0) return withRequeue(report(plan), leftMs);
@@ -75,7 +76,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
-  return Math.min(afterMs, minPatienceMs) + observed.timeLeft(`Capacity ${nodeCapacityOf(observed)}`, 0);
+  const sinceCapacityChangedMs = -observed.timeLeft(`Capacity ${nodeCapacityOf(observed)}`, 0);
+  return Math.min(afterMs, minPatienceMs) - sinceCapacityChangedMs;
 }
 
 /** Whether the job is about to shrink to the pods that it has, so that it need not yield them to other jobs. */
