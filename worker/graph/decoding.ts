@@ -37,7 +37,7 @@ const cachingLayers = new Set([
   ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
     ' ',
   ),
-  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead'.split(' '),
+  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead Split LatentAttention'.split(' '),
   ...'PositionEmbedding CausalAttention GatedDeltaRule'.split(' '),
 ]);
 
@@ -56,6 +56,7 @@ export function supportsCache(model: LayersModel): boolean {
         return (targetShape as number[])[0] === input.shape[1];
       case 'Cropping2D':
         return String((cropping as number[][])[0]) === '0,0';
+      case 'Concatenate':
       case 'LayerNormalization':
         return [axis].flat().every((each) => each === -1 || Number(each) > 1);
       default:

@@ -11,6 +11,7 @@ import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-em
 import type * as registered from '../engine/tfjs/layers/register.ts';
 import type { RmsNormalizationOptions } from '../engine/tfjs/layers/rms-normalization.ts';
 import type { RoutedExpertsOptions, RoutingOptions } from '../engine/tfjs/layers/routed-experts.ts';
+import type { SplitOptions } from '../engine/tfjs/layers/split.ts';
 import type { TiedOutputHeadOptions } from '../engine/tfjs/layers/tied-output-head.ts';
 import type {
   TrainableTokensEmbeddingOptions,
@@ -29,6 +30,7 @@ export type {
   RmsNormalizationOptions,
   RoutedExpertsOptions,
   RoutingOptions,
+  SplitOptions,
   TiedOutputHeadOptions,
 };
 
@@ -110,8 +112,34 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
  * const attention = causalAttention({ slidingWindow: 512, rotary: { theta: 10000 } });
  */
 export function causalAttention(settings: CausalAttentionOptions = {}): Layer {
-  const limits = { maxDocuments: integer(1).optional(), slidingWindow: integer(1).optional() };
-  return create('causalAttention', settings, { ...limits, scale: positive.optional(), rotary, dropout });
+  return create('causalAttention', settings, causal);
+}
+
+/**
+ * The causal multi-head latent attention of DeepSeek-V2 (DeepSeek-AI, 2024), without its projections. Apply it to
+ * `[q, kv, sharedKey]`, or for packed documents to `[q, kv, sharedKey, positions]`. The output is
+ * `[batchSize, length, heads × valueDim]`.
+ *
+ * - `kv` is `[batchSize, length, heads, keyDim + valueDim]`, with each head's own key and then its value.
+ * - `sharedKey` is `[batchSize, length, ropeDim]`, and is appended to the key of every head.
+ * - `q` is `[batchSize, length, heads, keyDim + ropeDim]`. Give `rotary` its `ropeDim / 2` frequencies, so that only
+ *   the shared key and the last features of the queries are rotated.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const attention = latentAttention({ rotary: { frequencies: [1, 0.01], interleaved: true } });
+ */
+export function latentAttention(settings: CausalAttentionOptions = {}): Layer {
+  return create('latentAttention', settings, causal);
+}
+
+/**
+ * Splits the last axis into several outputs, like `torch.split`. Call its `apply`, which returns them as a list.
+ * @throws TypeError if an option or the shape of the input is invalid
+ * @example
+ * const halves = split({ sizes: [32, 32] });
+ */
+export function split(settings: SplitOptions): Layer {
+  return create('split', settings, { sizes: z.array(integer(1), mustBe('an array')).min(2) });
 }
 
 /**
@@ -301,9 +329,17 @@ const rotary = select((value) =>
     ? options({
         frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
         scale: positive.optional(),
+        interleaved: flag,
       })
-    : options({ theta: positive }),
+    : options({ theta: positive, interleaved: flag }),
 ).optional();
+const causal = {
+  maxDocuments: integer(1).optional(),
+  slidingWindow: integer(1).optional(),
+  scale: positive.optional(),
+  rotary,
+  dropout,
+};
 const loraSize = { rank: integer(1), alpha: positive.optional() };
 const lora = { ...loraSize, dropout };
 const expertsTarget = z.enum(['gate_up', 'down', 'router']);

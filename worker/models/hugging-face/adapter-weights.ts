@@ -152,7 +152,7 @@ export class AdapterWeights {
 
   /** A tensor that the export copies, with the adapter's changes. Without changes, it is returned as it is. */
   mergedCopy(stored: FileTensor): StreamedTensor {
-    const key = nameInEveryVersion(stored.name);
+    const key = nameInEveryVersion(this.#savedKey(stored.name));
     const replacement = this.replacement(key, [key], 'copied');
     const weight = replacement && this.#hasShape(replacement, stored.shape) ? replacement : stored;
     const isEmbedding = this.#parts.get(`${key} A`)?.name.endsWith('embedding_A') === true;

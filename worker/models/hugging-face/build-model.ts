@@ -139,6 +139,11 @@ export function buildModel(
     problems.push('the adapter targets no module that LoRA can continue; remove lora to merge it');
   if (routerAuxLossCoef && !model.layers.some((layer) => layer.getClassName() === 'RoutedExperts'))
     problems.push('the model has no experts; remove routerAuxLossCoef');
+  const embedding = `${task.backbone}.embed_tokens`;
+  if (architecture.hasNormalizedEmbedding && adaptsEmbedding(embedding, nn.weights, mergedLora, origin)) {
+    const problem = 'PEFT skips the normalization of this embedding for LoRA matrices and for single trained tokens';
+    problems.push(`${problem}; train embed_tokens in full, with lora.modulesToSave: [embed_tokens, lm_head]`);
+  }
   if (problems.length > 0) throw modelError(name, ...problems);
 
   const { savedKey = (key: string) => key } = multimodal ?? architecture;
@@ -168,6 +173,17 @@ export function buildModel(
   else if (origin.source === undefined) info = withNewWeights(info);
   for (const layer of model.layers) pretrainedLayers.set(layer, info);
   return model;
+}
+
+/** Whether the adapter that is trained or merged has low-rank matrices or single rows for an embedding. */
+function adaptsEmbedding(
+  module: string,
+  weights: readonly WeightMapping[],
+  merged: LoraTargets | undefined,
+  { source }: Pick<ModelOrigin, 'source'>,
+): boolean {
+  if (merged === undefined) return weights.some(({ adapts }) => adapts === `${module}.weight`);
+  return merged.modulesThatAre('adapted').includes(module) || source!.adapter!.tokenIds.embedding.length > 0;
 }
 
 /** The files of a model may use other keys than the names of its parameters, which only an adapter's file keeps. */

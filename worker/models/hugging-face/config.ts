@@ -8,12 +8,17 @@ import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
 import './architectures/bert.ts';
 import './architectures/gemma.ts';
 import './architectures/gemma4.ts';
+import './architectures/glm.ts';
 import './architectures/glm-moe.ts';
+import './architectures/glm-moe-lite.ts';
 import './architectures/gpt2.ts';
+import './architectures/granite.ts';
 import './architectures/granite-moe.ts';
 import './architectures/llama.ts';
+import './architectures/muse-glimmer.ts';
 import './architectures/qwen.ts';
 import './architectures/qwen-moe.ts';
+import './architectures/qwen-next.ts';
 import './architectures/resnet.ts';
 import './architectures/vit.ts';
 
@@ -79,11 +84,11 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 }
 
 function unsupportedType(json: Json, type: unknown): string {
-  const problem = `model_type ${JSON.stringify(type)} is not supported`;
-  const supported = [...architectures.keys(), ...multimodalModels.keys()].map(String).sort().join(', ');
-  if ('vision_config' in json && type === json['model_type']) return `${problem}; use a model of type ${supported}`;
-  const own = 'write it with defineArchitecture, and name that file in training.program.architecture';
-  return `${problem}; use a model of type ${supported}, or ${own}`;
+  const guide = 'docs/guides/hugging-face.md';
+  const problem = `model_type ${JSON.stringify(type)} is not supported; choose a model from ${guide}#supported-models`;
+  // Only text models can be added, and not the multimodal models around them.
+  if ('vision_config' in json && type === json['model_type']) return problem;
+  return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
 }
 
 export function quantizedError(name: string): ProgramError {

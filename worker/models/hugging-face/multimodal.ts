@@ -9,7 +9,7 @@ export interface Multimodal {
   textType: string;
   /** The default of `tie_word_embeddings`. */
   isTied: boolean;
-  /** Converts the name of a parameter of the text model to its key in model.safetensors. */
+  /** Converts the name of a parameter to its key in model.safetensors. */
   savedKey: (name: string) => string;
 }
 
@@ -20,7 +20,13 @@ export const textBackbone = 'model.language_model';
 const llavaKey = (name: string) =>
   name.replace(/^model\.language_model\./, 'language_model.model.').replace(/^lm_head\./, 'language_model.lm_head.');
 
-/** The inverse of `savedKey`, for any multimodal model. */
+/** transformers renames the modules for images of Gemma 4 12B when it loads them. */
+const unifiedKey = (name: string) =>
+  name
+    .replace(/\bembed_vision\.(?=patch_|pos_)/, 'vision_embedder.')
+    .replace('embed_vision.multimodal_embedder.', 'embed_vision.');
+
+/** The inverse of `savedKey`, for the text model of any multimodal model. */
 export const parameterOfSavedKey = (key: string) =>
   key.replace(/^language_model\.model\./, 'model.language_model.').replace(/^language_model\.lm_head\./, 'lm_head.');
 
@@ -29,7 +35,19 @@ export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({
     gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },
     gemma4: { className: 'Gemma4ForConditionalGeneration', textType: 'gemma4_text', isTied: true, savedKey: String },
+    gemma4_unified: {
+      className: 'Gemma4UnifiedForConditionalGeneration',
+      textType: 'gemma4_unified_text',
+      isTied: true,
+      savedKey: unifiedKey,
+    },
     mistral3: { className: 'Mistral3ForConditionalGeneration', textType: 'mistral', isTied: true, savedKey: llavaKey },
+    muse_glimmer: {
+      className: 'MuseGlimmerForConditionalGeneration',
+      textType: 'muse_glimmer_text',
+      isTied: false,
+      savedKey: String,
+    },
     qwen3_5: {
       className: 'Qwen3_5ForConditionalGeneration',
       textType: 'qwen3_5_text',

@@ -11,7 +11,7 @@ export interface CausalAttentionOptions
     Pick<MultiHeadAttentionOptions, 'maxDocuments' | 'slidingWindow' | 'scale' | 'rotary' | 'dropout'> {}
 
 export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
-  static readonly className = 'CausalAttention';
+  static readonly className: string = 'CausalAttention';
 
   override computeOutputShape(shapes: Shape | Shape[]): Shape {
     const [q, k, v] = shapes as Shape[];
@@ -21,10 +21,11 @@ export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
     throw new TypeError(`${this.name} takes ${expected}, not ${JSON.stringify(shapes)}`);
   }
 
-  protected forward(inputs: [tf.Tensor, ...tf.Tensor[]], training: boolean): tf.Tensor {
+  /** @param queryDim the features of a query without padding, for the default scale */
+  protected forward(inputs: [tf.Tensor, ...tf.Tensor[]], training: boolean, queryDim = inputs[0].shape[3]!): tf.Tensor {
     const [q, k, v, positions] = inputs as [tf.Tensor4D, tf.Tensor4D, tf.Tensor4D, tf.Tensor?];
-    const [batchSize, length, , headDim] = q.shape;
-    const { rotary, maxDocuments, slidingWindow = Infinity, scale = headDim ** -0.5, dropout = 0 } = this.options;
+    const [batchSize, length] = q.shape;
+    const { rotary, maxDocuments, slidingWindow = Infinity, scale = queryDim ** -0.5, dropout = 0 } = this.options;
     const cache = decodingCache();
     if (cache !== undefined) {
       const call = { q, k, v, scale, window: slidingWindow, layerName: this.name };

@@ -22,13 +22,13 @@ export abstract class ConfiguredLayer<Options extends LayerOptions> extends laye
     this.supportsMasking = true;
   }
 
-  protected abstract forward(inputs: [Tensor, ...Tensor[]], training: boolean): Tensor;
+  protected abstract forward(inputs: [Tensor, ...Tensor[]], training: boolean): Tensor | Tensor[];
 
-  override call(inputs: Tensor | Tensor[], { training = false }: { training?: boolean } = {}): Tensor {
+  override call(inputs: Tensor | Tensor[], { training = false }: { training?: boolean } = {}): Tensor | Tensor[] {
     return tidy(() => this.forward([inputs].flat() as [Tensor], training));
   }
 
-  override computeMask(_inputs: Tensor | Tensor[], masks?: Tensor | Tensor[]): Tensor {
+  override computeMask(_inputs: Tensor | Tensor[], masks?: Tensor | Tensor[]): Tensor | Tensor[] {
     return [masks].flat()[0] ?? (null as never);
   }
 

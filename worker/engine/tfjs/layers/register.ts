@@ -4,12 +4,14 @@ import { CausalAttention } from './causal-attention.ts';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { GatedDeltaRule } from './gated-delta-rule.ts';
 import { trackKerasMasks } from './keras-masks.ts';
+import { LatentAttention } from './latent-attention.ts';
 import { LoraDense, LoraEmbedding } from './lora.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
 import { RoutedExperts } from './routed-experts.ts';
 import { Scale } from './scale.ts';
+import { Split } from './split.ts';
 import { SwiGlu } from './swi-glu.ts';
 import { TiedOutputHead } from './tied-output-head.ts';
 import { TrainableTokensEmbedding, TrainableTokensHead } from './trainable-tokens.ts';
@@ -19,6 +21,7 @@ export const layerClasses = {
   classToken: ClassToken,
   classTokenPooling: ClassTokenPooling,
   gatedDeltaRule: GatedDeltaRule,
+  latentAttention: LatentAttention,
   loraDense: LoraDense,
   loraEmbedding: LoraEmbedding,
   multiHeadAttention: MultiHeadAttention,
@@ -26,6 +29,7 @@ export const layerClasses = {
   rmsNormalization: RmsNormalization,
   routedExperts: RoutedExperts,
   scale: Scale,
+  split: Split,
   swiGlu: SwiGlu,
   tiedOutputHead: TiedOutputHead,
   trainableTokensEmbedding: TrainableTokensEmbedding,

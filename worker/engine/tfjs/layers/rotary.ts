@@ -4,12 +4,16 @@ import { immutableData } from '../../tensor.ts';
 /**
  * Hugging Face's `rope_theta`, or for scaled variants such as Llama 3's, its `inv_freq`: `headDim / 2` frequencies in
  * radians per position. With fewer, the last features are not rotated. `scale` multiplies those that are.
+ * `interleaved` pairs adjacent features, as in GLM-4, instead of the two halves.
  */
-export type Rotary = { theta: number } | { frequencies: readonly number[]; scale?: number };
+export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
+  interleaved?: boolean;
+};
 
 /**
  * Rotary position embedding (Su et al., 2021) of `[batchSize, length, heads, headDim]`. As in Hugging Face's
- * `rotate_half`, the first half of the rotated features is paired with the second.
+ * `rotate_half`, the first half of the rotated features is paired with the second. The result has that order for
+ * interleaved pairs too, which changes no product of a query and a key.
  * @param first the position of the first token
  */
 export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
@@ -17,12 +21,25 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   const pairs = 'theta' in rotary ? headDim / 2 : rotary.frequencies.length;
   const table = (data: Float32Array) => tf.tensor(first === 0 ? data : data.slice(first * pairs), [length, 1, pairs]);
   const [cos, sin] = tablesOf(rotary, first + length, pairs).map(table) as [tf.Tensor, tf.Tensor];
-  const sizes = [pairs, pairs, headDim - 2 * pairs].filter((size) => size > 0);
-  const [real, imaginary, ...rest] = tf.split(x, sizes, 3) as [tf.Tensor, tf.Tensor];
+  const [real, imaginary, ...rest] = (rotary.interleaved ? splitPairs : splitHalves)(x, pairs) as [tf.Tensor, tf.Tensor];
   return tf.concat<tf.Tensor4D>(
     [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin)), ...rest],
     3,
   );
+}
+
+/** The first feature of each pair, the second, and any features that are not rotated. */
+function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
+  const sizes = [pairs, pairs, x.shape[3] - 2 * pairs].filter((size) => size > 0);
+  return tf.split(x, sizes, 3);
+}
+
+/** The same for adjacent features. */
+function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
+  const unrotated = x.shape[3] - 2 * pairs;
+  const [rotated, ...rest] = unrotated > 0 ? tf.split(x, [2 * pairs, unrotated], 3) : [x];
+  const columns = tf.split(tf.reshape(rotated!, [-1, pairs, 2]), 2, 2);
+  return [...columns.map((column) => tf.reshape(column, x.shape.with(3, pairs))), ...rest];
 }
 
 /** The layers of a model share one or two pairs of tables, and computing them would dominate tracing. */

@@ -36,6 +36,11 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   otherHeads?: RegExp;
   /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
+  /**
+   * Whether the module `embed_tokens` of transformers normalizes its output. PEFT would then not compute what its merged
+   * adapter does, so LoRA may only train that module in full. Default: false.
+   */
+  hasNormalizedEmbedding?: boolean;
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
   savedKey?: (name: string) => string;
   /** Connects the inputs to the logits. Only weights that `nn` creates are loaded and exported. */
@@ -58,6 +63,7 @@ const architectureSchema = options({
   unusedModules: callable('must be a function').optional(),
   otherHeads: z.instanceof(RegExp).optional(),
   loraTargets: z.array(z.string()).optional(),
+  hasNormalizedEmbedding: z.boolean().optional(),
   savedKey: callable('must be a function').optional(),
   build: callable('must be a function: (nn, config, task) => decoder(nn, config, task)'),
 });

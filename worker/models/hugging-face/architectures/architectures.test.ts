@@ -17,7 +17,7 @@ import {
   relativeError,
 } from '../testing/fine-tune.ts';
 
-const hasExperts = (name: string) => /moe|mixtral/.test(name);
+const hasExperts = (name: string) => /moe|mixtral|qwen3_next/.test(name);
 
 /** Of the models that do not have two. */
 const attentionLayers: Readonly<Record<string, number>> = {
@@ -27,6 +27,7 @@ const attentionLayers: Readonly<Record<string, number>> = {
   qwen3_5_text: 1,
   qwen3_5_moe: 1,
   qwen3_moe: 3,
+  qwen3_next: 1,
   gemma4: 4,
 };
 

@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { applyLayers, type MultiHeadAttentionOptions, type SymbolicTensor } from '../../../program/layers.ts';
+import { applyLayers, type MultiHeadAttentionOptions, type SymbolicTensor, swiGlu } from '../../../program/layers.ts';
 import { depth, only, positive, probability, size, type Task, width } from './architecture.ts';
 import { activation, type Module, type Modules } from './modules.ts';
 import { type RopeParameters, ropeParameters, rotaryOf } from './rope.ts';
@@ -111,6 +111,8 @@ export interface SelfAttentionOptions
   > {
   /** The rotary embeddings, or false for none. Default: those of config.json. */
   rope?: RopeParameters | false | undefined;
+  /** Whether the rotary embeddings pair adjacent features instead of the two halves. Default: false. */
+  interleavedRope?: boolean;
   /** Whether `qkv_proj` takes the place of `q_proj`, `k_proj` and `v_proj`. Default: false. */
   fused?: boolean;
 }
@@ -125,10 +127,11 @@ export function selfAttention(
   nn: Modules,
   config: DecoderConfig,
   name: string,
-  { rope = ropeOfConfig(config), fused = false, ...options }: SelfAttentionOptions = {},
+  { rope = ropeOfConfig(config), interleavedRope = false, fused = false, ...options }: SelfAttentionOptions = {},
 ): Module {
   const { num_attention_heads: numHeads, head_dim: headDim = config.hidden_size / numHeads } = config;
   const sizes = { headDim, maxLength: config.max_position_embeddings };
+  const pairing = interleavedRope && { interleaved: true };
   return (x) => {
     const attention = nn.attention(name, {
       projections: { ...(fused ? { qkv: 'qkv_proj' } : { q: 'q_proj', k: 'k_proj', v: 'v_proj' }), output: 'o_proj' },
@@ -137,7 +140,7 @@ export function selfAttention(
       headDim,
       causal: true,
       scale: headDim ** -0.5,
-      ...(rope && { rotary: rotaryOf(rope, { ...sizes, length: x.shape[1]! }) }),
+      ...(rope && { rotary: { ...rotaryOf(rope, { ...sizes, length: x.shape[1]! }), ...pairing } }),
       useBias: config.attention_bias,
       dropout: config.attention_dropout,
       ...options,
@@ -172,4 +175,11 @@ export function gatedMlp(
     const up = applyLayers(x, linear('up_proj', units));
     return applyLayers([gate, up], nn.tf.layers.multiply(), linear('down_proj', config.hidden_size));
   };
+}
+
+/** A {@link gatedMlp} with SiLU, in which `gate_up_proj` takes the place of `gate_proj` and `up_proj`. */
+export function fusedGatedMlp(nn: Modules, config: DecoderConfig, name: string): Module {
+  const linear = (projection: string, outputs: number) => nn.linear(`${name}.${projection}`, outputs, { useBias: false });
+  return (x) =>
+    applyLayers(x, linear('gate_up_proj', 2 * config.intermediate_size), swiGlu(), linear('down_proj', config.hidden_size));
 }

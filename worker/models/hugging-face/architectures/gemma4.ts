@@ -66,14 +66,7 @@ function hasKeysToShare(config: Config): boolean {
 const hasExpertSizes = ({ enable_moe_block, num_experts, top_k_experts, moe_intermediate_size }: Config) =>
   !enable_moe_block || ![num_experts, top_k_experts, moe_intermediate_size].includes(undefined);
 
-/**
- * The text models of Gemma 4 (Gemma Team, 2026): Gemma 3 with larger heads in its full attention. The small models
- * share keys and values between layers and give each layer an input of its own, and one has experts beside its MLPs.
- */
-defineArchitecture({
-  modelType: 'gemma4_text',
-  classes: { languageModel: 'Gemma4ForCausalLM' },
-  config: gemma4Config
+const withChecks = (schema: typeof gemma4Config) => schema
     .refine(...oneTypePerLayer)
     .refine(hasKeysToShare, { path: ['num_kv_shared_layers'], error: 'no earlier layer has the same type' })
     .refine(
@@ -86,7 +79,16 @@ defineArchitecture({
     .refine(hasExpertSizes, {
       path: ['enable_moe_block'],
       error: 'it needs num_experts, top_k_experts and moe_intermediate_size',
-    }),
+    });
+
+/**
+ * The text models of Gemma 4 (Gemma Team, 2026): Gemma 3 with larger heads in its full attention. The small models
+ * share keys and values between layers and give each layer an input of its own, and one has experts beside its MLPs.
+ */
+const gemma4 = defineArchitecture({
+  modelType: 'gemma4_text',
+  classes: { languageModel: 'Gemma4ForCausalLM' },
+  config: withChecks(gemma4Config),
   unusedModules: (config) =>
     layersOf(config)
       .filter((layer) => sharesKeys(config, layer))
@@ -106,6 +108,21 @@ defineArchitecture({
       afterHead: cap === undefined ? [] : [nn.multiplyBy(1 / cap), nn.activation('tanh'), nn.multiplyBy(cap)],
     });
   },
+});
+
+/** The text model of Gemma 4 12B, which has neither experts nor inputs for each layer. */
+defineArchitecture({
+  ...gemma4,
+  modelType: 'gemma4_unified_text',
+  classes: { languageModel: 'Gemma4UnifiedForCausalLM' },
+  config: withChecks(
+    gemma4Config.extend({
+      max_position_embeddings: size.default(262_144),
+      sliding_window: size.default(1024),
+      hidden_size_per_layer_input: z.int().min(0).max(0).default(0),
+      enable_moe_block: z.boolean().refine((isEnabled) => !isEnabled, 'this model_type has no experts').default(false),
+    }),
+  ),
 });
 
 function headsOf(config: Config, layer: number): { headDim: number; keyHeads: number } {

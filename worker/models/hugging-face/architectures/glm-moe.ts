@@ -4,6 +4,39 @@ import { decoder, decoderConfig, gatedMlp, selfAttention } from './decoder.ts';
 import { expertCount, loadBalancingConfig, type MixtureOfExpertsOptions, mixtureOfExperts } from './experts.ts';
 import { extendedRopeParameters, rotaryShare } from './rope.ts';
 
+export const glmExpertsConfig = {
+  ...loadBalancingConfig,
+    n_routed_experts: expertCount.default(128),
+    n_shared_experts: size.max(16).default(1),
+    num_experts_per_tok: expertCount.default(8),
+    moe_intermediate_size: width.default(1408),
+    norm_topk_prob: z.boolean().default(true),
+    routed_scaling_factor: positive.default(1),
+    n_group: expertCount.default(1),
+    topk_group: expertCount.default(1),
+    num_nextn_predict_layers: z.int().min(0).max(16).optional(),
+    num_mtp_layers: z.int().min(0).max(16).default(1),
+};
+type ExpertsConfig = z.output<z.ZodObject<typeof glmExpertsConfig>> & { num_hidden_layers: number };
+
+export const glmExperts = (config: ExpertsConfig): MixtureOfExpertsOptions => ({
+      numExperts: config.n_routed_experts,
+      topK: config.num_experts_per_tok,
+      units: config.moe_intermediate_size,
+      scoring: 'sigmoid',
+      useSelectionBias: true,
+      groups: { count: config.n_group, topK: config.topk_group },
+      normalize: config.norm_topk_prob,
+      scale: config.routed_scaling_factor,
+      shared: { name: 'shared_experts', units: config.n_shared_experts * config.moe_intermediate_size },
+});
+
+/** The layers for multi-token prediction, which follow the others. */
+export function predictionLayers(config: ExpertsConfig): string[] {
+  const length = config.num_nextn_predict_layers ?? config.num_mtp_layers;
+  return Array.from({ length }, (_, at) => `layers.${config.num_hidden_layers + at}`);
+}
+
 /**
  * GLM-4.5 (Zeng et al., 2025): Llama with partial rotary embeddings and, after the first layers, the experts of
  * DeepSeek-V3: sigmoid scores, a frozen bias for the choice, and shared experts.
@@ -12,7 +45,7 @@ defineArchitecture({
   modelType: 'glm4_moe',
   classes: { languageModel: 'Glm4MoeForCausalLM' },
   config: decoderConfig.extend({
-    ...loadBalancingConfig,
+    ...glmExpertsConfig,
     vocab_size: size.default(151_552),
     intermediate_size: decoderConfig.shape.intermediate_size.unwrap().default(10_944),
     num_hidden_layers: depth.default(46),
@@ -25,40 +58,17 @@ defineArchitecture({
     partial_rotary_factor: rotaryShare.default(0.5),
     use_qk_norm: z.boolean().default(false),
     first_k_dense_replace: z.int().min(0).default(1),
-    n_routed_experts: expertCount.default(128),
-    n_shared_experts: size.max(16).default(1),
-    num_experts_per_tok: expertCount.default(8),
-    moe_intermediate_size: width.default(1408),
-    norm_topk_prob: z.boolean().default(true),
-    routed_scaling_factor: positive.default(1),
-    n_group: expertCount.default(1),
-    topk_group: expertCount.default(1),
-    num_nextn_predict_layers: z.int().min(0).max(16).optional(),
-    num_mtp_layers: z.int().min(0).max(16).default(1),
   }),
-  // The layers for multi-token prediction follow the others.
-  unusedModules: ({ num_hidden_layers, num_mtp_layers, num_nextn_predict_layers: length = num_mtp_layers }) =>
-    Array.from({ length }, (_, at) => `layers.${num_hidden_layers + at}`),
+  unusedModules: predictionLayers,
 
   build(nn, config, task) {
     const qkNorm = config.use_qk_norm ? { epsilon: config.rms_norm_eps } : undefined;
-    const experts: MixtureOfExpertsOptions = {
-      numExperts: config.n_routed_experts,
-      topK: config.num_experts_per_tok,
-      units: config.moe_intermediate_size,
-      scoring: 'sigmoid',
-      useSelectionBias: true,
-      groups: { count: config.n_group, topK: config.topk_group },
-      normalize: config.norm_topk_prob,
-      scale: config.routed_scaling_factor,
-      shared: { name: 'shared_experts', units: config.n_shared_experts * config.moe_intermediate_size },
-    };
     return decoder(nn, config, task, {
       attention: (path) => selfAttention(nn, config, `${path}.self_attn`, { qkNorm, useOutputBias: false }),
       mlp: (path, layer) =>
         layer < config.first_k_dense_replace
           ? gatedMlp(nn, config, `${path}.mlp`)
-          : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
+          : mixtureOfExperts(nn, config, `${path}.mlp`, glmExperts(config)),
     });
   },
 });

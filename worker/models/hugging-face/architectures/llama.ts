@@ -1,7 +1,7 @@
 import { z } from 'zod';
-import { applyLayers, swiGlu } from '../../../program/layers.ts';
+import { applyLayers } from '../../../program/layers.ts';
 import { defineArchitecture, depth, only, positive, probability, size, width } from './architecture.ts';
-import { decoder, decoderConfig, gatedMlp, ropeOfConfig, selfAttention } from './decoder.ts';
+import { decoder, decoderConfig, fusedGatedMlp, gatedMlp, ropeOfConfig, selfAttention } from './decoder.ts';
 import { extendedRopeParameters, rotaryShare } from './rope.ts';
 
 const { shape } = decoderConfig;
@@ -85,20 +85,13 @@ defineArchitecture({
   loraTargets: ['qkv_proj'],
 
   build(nn, config, task) {
-    const { original_max_position_embeddings, intermediate_size, hidden_size, resid_pdrop } = config;
+    const { original_max_position_embeddings, resid_pdrop } = config;
     const rope = { ...ropeOfConfig(config), original_max_position_embeddings };
     const options = { fused: true, useBias: false, slidingWindow: config.sliding_window, rope };
     return decoder(nn, config, task, {
       attention: (path) => (x) =>
         applyLayers(x, selfAttention(nn, config, `${path}.self_attn`, options), nn.dropout(resid_pdrop)),
-      mlp: (path) => (x) =>
-        applyLayers(
-          x,
-          nn.linear(`${path}.mlp.gate_up_proj`, 2 * intermediate_size, { useBias: false }),
-          swiGlu(),
-          nn.linear(`${path}.mlp.down_proj`, hidden_size, { useBias: false }),
-          nn.dropout(resid_pdrop),
-        ),
+      mlp: (path) => (x) => applyLayers(x, fusedGatedMlp(nn, config, `${path}.mlp`), nn.dropout(resid_pdrop)),
     });
   },
 });

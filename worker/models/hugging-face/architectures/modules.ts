@@ -9,6 +9,7 @@ import {
   type GatedDeltaRuleOptions,
   gatedDeltaRule,
   type Layer,
+  latentAttention,
   loraDense,
   loraEmbedding,
   type MultiHeadAttentionOptions,
@@ -203,8 +204,12 @@ export class Modules {
 
   /** Applies {@link causalAttention} to `[q, k, v]`, and keeps packed documents apart. */
   causalAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
-    const { positions = [], maxDocuments, attentionDropout: dropout = options.dropout ?? 0 } = this.#options;
-    return applyLayers([inputs, positions].flat(), causalAttention({ ...options, name, maxDocuments, dropout }));
+    return this.#attend(causalAttention, inputs, { ...options, name });
+  }
+
+  /** Applies {@link latentAttention} to `[q, kv, sharedKey]`, and keeps packed documents apart. */
+  latentAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
+    return this.#attend(latentAttention, inputs, { ...options, name });
   }
 
   /** {@link routedExperts}, with the parameters `gate_up_proj` and `down_proj` of `name`. */
@@ -361,6 +366,11 @@ export class Modules {
 
   get #trainable(): boolean {
     return this.#options.lora === undefined;
+  }
+
+  #attend(create: typeof causalAttention, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
+    const { positions = [], maxDocuments, attentionDropout: dropout = options.dropout ?? 0 } = this.#options;
+    return applyLayers([inputs, positions].flat(), create({ ...options, maxDocuments, dropout }));
   }
 
   #select(module: string, kind: ModuleKind) {

@@ -1,8 +1,17 @@
 import { z } from 'zod';
 import { defineArchitecture, depth, only, size, width } from './architecture.ts';
 import { decoder, decoderConfig, gatedMlp, oneTypePerLayer, selfAttention } from './decoder.ts';
-import { expertCount, loadBalancingConfig, mixtureOfExperts } from './experts.ts';
+import { expertCount, loadBalancingConfig, type MixtureOfExpertsOptions, mixtureOfExperts } from './experts.ts';
 import { qwen35Blocks, qwen35Config, qwen35Settings } from './qwen.ts';
+
+/** The settings that give some layers an MLP in place of experts. */
+export const denseLayersConfig = {
+  decoder_sparse_step: size.default(1),
+  mlp_only_layers: z.array(z.int()).max(256).default([]),
+};
+
+export const isDenseLayer = (config: z.output<z.ZodObject<typeof denseLayersConfig>>, layer: number) =>
+  config.mlp_only_layers.includes(layer) || (layer + 1) % config.decoder_sparse_step > 0;
 
 /** Qwen3 with experts (Yang et al., 2025), in all layers or in some. */
 defineArchitecture({
@@ -24,8 +33,7 @@ defineArchitecture({
     num_experts_per_tok: expertCount.default(8),
     moe_intermediate_size: width.default(768),
     norm_topk_prob: z.boolean().default(false),
-    decoder_sparse_step: size.default(1),
-    mlp_only_layers: z.array(z.int()).max(256).default([]),
+    ...denseLayersConfig,
     shared_expert_intermediate_size: only(0),
     qkv_bias: only(false),
     use_qk_norm: only(true),
@@ -41,41 +49,41 @@ defineArchitecture({
       units: config.moe_intermediate_size,
       normalize: config.norm_topk_prob,
     };
-    const isDense = (layer: number) =>
-      config.mlp_only_layers.includes(layer) || (layer + 1) % config.decoder_sparse_step > 0;
     return decoder(nn, config, task, {
       attention: (path) => selfAttention(nn, config, `${path}.self_attn`, attention),
       mlp: (path, layer) =>
-        isDense(layer) ? gatedMlp(nn, config, `${path}.mlp`) : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
+        isDenseLayer(config, layer) ? gatedMlp(nn, config, `${path}.mlp`) : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
     });
   },
+});
+
+export const qwen35MoeConfig = qwen35Config.extend({
+  ...loadBalancingConfig,
+  hidden_size: width.default(2048),
+  num_hidden_layers: depth.default(40),
+  num_key_value_heads: width.default(2),
+  num_experts: expertCount.default(256),
+  num_experts_per_tok: expertCount.default(8),
+  moe_intermediate_size: width.default(512),
+  shared_expert_intermediate_size: width.default(512),
+});
+
+export const qwen35Experts = (config: z.output<typeof qwen35MoeConfig>): MixtureOfExpertsOptions => ({
+  numExperts: config.num_experts,
+  topK: config.num_experts_per_tok,
+  units: config.moe_intermediate_size,
+  shared: { name: 'shared_expert', units: config.shared_expert_intermediate_size, gate: 'shared_expert_gate' },
 });
 
 /** The text models of Qwen3.5 with experts (Qwen Team, 2026), which also have a shared expert behind a gate. */
 defineArchitecture({
   modelType: 'qwen3_5_moe_text',
   classes: { languageModel: 'Qwen3_5MoeForCausalLM' },
-  config: qwen35Config
-    .extend({
-      ...loadBalancingConfig,
-      hidden_size: width.default(2048),
-      num_hidden_layers: depth.default(40),
-      num_key_value_heads: width.default(2),
-      num_experts: expertCount.default(256),
-      num_experts_per_tok: expertCount.default(8),
-      moe_intermediate_size: width.default(512),
-      shared_expert_intermediate_size: width.default(512),
-      norm_topk_prob: only(true),
-    })
-    .refine(...oneTypePerLayer),
+  config: qwen35MoeConfig.extend({ norm_topk_prob: only(true) }).refine(...oneTypePerLayer),
   ...qwen35Settings,
-
-  build(nn, config, task) {
-    const { num_experts: numExperts, num_experts_per_tok: topK, moe_intermediate_size: units } = config;
-    const shared = { name: 'shared_expert', units: config.shared_expert_intermediate_size, gate: 'shared_expert_gate' };
-    return decoder(nn, config, task, {
+  build: (nn, config, task) =>
+    decoder(nn, config, task, {
       ...qwen35Blocks(nn, config),
-      mlp: (path) => mixtureOfExperts(nn, config, `${path}.mlp`, { numExperts, topK, units, shared }),
-    });
-  },
+      mlp: (path) => mixtureOfExperts(nn, config, `${path}.mlp`, qwen35Experts(config)),
+    }),
 });

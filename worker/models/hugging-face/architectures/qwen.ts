@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { applyLayers } from '../../../program/layers.ts';
+import { applyLayers, type SymbolicTensor } from '../../../program/layers.ts';
 import { defineArchitecture, only, size, width } from './architecture.ts';
 import { type DecoderOptions, decoder, decoderConfig, layerTypes, oneTypePerLayer, selfAttention } from './decoder.ts';
 import type { Module, Modules } from './modules.ts';
@@ -95,33 +95,47 @@ defineArchitecture({
   build: (nn, config, task) => decoder(nn, config, task, qwen35Blocks(nn, config)),
 });
 
-/** The normalization and the attention of Qwen3.5. */
-export function qwen35Blocks(nn: Modules, config: z.output<typeof qwen35Config>): DecoderOptions {
+type Qwen35Config = z.output<typeof qwen35Config>;
+
+/** The inputs of the gated delta rule, and the gate of its output. */
+export type DeltaNetInputs = Record<'qkv' | 'b' | 'a' | 'gate', SymbolicTensor>;
+
+function separateInputs(nn: Modules, config: Qwen35Config, name: string, x: SymbolicTensor): DeltaNetInputs {
+  const { linear_num_key_heads: keyHeads, linear_num_value_heads: heads } = config;
+  const valueUnits = heads * config.linear_value_head_dim;
+  const project = (module: string, units: number) =>
+    applyLayers(x, nn.linear(`${name}.${module}`, units, { useBias: false }));
+  return {
+    qkv: project('in_proj_qkv', 2 * keyHeads * config.linear_key_head_dim + valueUnits),
+    b: project('in_proj_b', heads),
+    a: project('in_proj_a', heads),
+    gate: project('in_proj_z', valueUnits),
+  };
+}
+
+/** The normalization and the attention of Qwen3.5. `project` computes the inputs of a Gated DeltaNet. */
+export function qwen35Blocks(nn: Modules, config: Qwen35Config, project = separateInputs): DecoderOptions {
   const { layer_types: types, full_attention_interval: interval } = config;
   const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };
   return {
     norm: (name) => nn.rmsNorm(name, norm),
     attention: (path, layer) =>
       (types === undefined ? (layer + 1) % interval > 0 : types[layer] === 'linear_attention')
-        ? gatedDeltaNet(nn, config, `${path}.linear_attn`)
+        ? gatedDeltaNet(nn, config, `${path}.linear_attn`, project)
         : selfAttention(nn, config, `${path}.self_attn`, { qkNorm: norm, outputGate: true }),
   };
 }
 
-function gatedDeltaNet(nn: Modules, config: z.output<typeof qwen35Config>, name: string): Module {
-  const { linear_num_key_heads: numKeyHeads, linear_key_head_dim: keyHeadDim, linear_num_value_heads: heads } = config;
-  const valueUnits = heads * config.linear_value_head_dim;
-  const linear = (projection: string, units: number) => nn.linear(`${name}.${projection}`, units, { useBias: false });
+function gatedDeltaNet(nn: Modules, config: Qwen35Config, name: string, project: typeof separateInputs): Module {
+  const { linear_num_key_heads: numKeyHeads, linear_key_head_dim: keyHeadDim } = config;
   return (x) => {
-    const qkv = applyLayers(x, linear('in_proj_qkv', 2 * numKeyHeads * keyHeadDim + valueUnits));
-    const b = applyLayers(x, linear('in_proj_b', heads));
-    const a = applyLayers(x, linear('in_proj_a', heads));
+    const { qkv, b, a, gate } = project(nn, config, name, x);
     const y = applyLayers(
       nn.gatedDeltaRule(name, [qkv, b, a], { numKeyHeads, keyHeadDim, kernelSize: config.linear_conv_kernel_dim }),
       nn.rmsNorm(`${name}.norm`, { epsilon: config.rms_norm_eps }),
-      nn.tf.layers.reshape({ targetShape: [x.shape[1]!, valueUnits] }),
+      nn.tf.layers.reshape({ targetShape: gate.shape.slice(1) }),
     );
-    const gate = applyLayers(x, linear('in_proj_z', valueUnits), nn.activation('silu'));
-    return applyLayers([y, gate], nn.tf.layers.multiply(), linear('out_proj', config.hidden_size));
+    const output = nn.linear(`${name}.out_proj`, config.hidden_size, { useBias: false });
+    return applyLayers([y, applyLayers(gate, nn.activation('silu'))], nn.tf.layers.multiply(), output);
   };
 }

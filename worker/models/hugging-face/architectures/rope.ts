@@ -69,6 +69,9 @@ export const ropeParameters = extendedRopeParameters.refine(
   'this model_type has no partial_rotary_factor or llama_4_scaling_beta',
 );
 
+/** The factor by which YaRN multiplies queries and keys. `slope` is `mscale` or `mscale_all_dim`. */
+export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));
+
 /** `maxLength` is `max_position_embeddings`, and `length` that of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
@@ -109,7 +112,7 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       const slow = pairWith(beta_slow);
       const first = Math.max(0, truncate ? Math.floor(fast) : fast);
       const last = Math.min(features - 1, truncate ? Math.ceil(slow) : slow);
-      const gain = (slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));
+      const gain = (slope: number) => yarnGain(factor, slope);
       return {
         frequencies: scale(factor, (_, pair) => (pair - first) / (last - first || 0.001)),
         scale:

@@ -21,6 +21,8 @@ import torch
 import transformers
 from safetensors.torch import load_file, save_file
 
+OTHER_MODALITIES = r"visual|vision_\w+|multi_modal_projector|embed_vision|embed_audio"
+
 
 def sines(*shape):
     return torch.arange(torch.Size(shape).numel(), dtype=torch.float64).sin().float().reshape(shape)
@@ -86,7 +88,7 @@ def fine_tune(case):
             linear = [name for name, module in model.named_modules() if isinstance(module, torch.nn.Linear)]
             lora.target_modules = {name for name in linear if not re.search("lm_head|router", name)}
             lora.target_parameters = case["targetParameters"]
-        lora.exclude_modules = r".*\.(visual|vision_tower|multi_modal_projector)\..*"
+        lora.exclude_modules = rf".*\.({OTHER_MODALITIES})(\..*)?"
         model = peft.get_peft_model(model, lora)
         for name, weight in model.named_parameters():
             if "lora_A" in name and ".experts." in name:
@@ -135,7 +137,7 @@ def compare_all(cases, folder):
         base, merged = load(case["model"])[0], load_export({}, f"{folder}/{at}-merged")
         assert type(merged) is type(base)
         for name, weight in base.state_dict().items():
-            if re.search("visual|vision_tower|multi_modal_projector", name):
+            if re.search(OTHER_MODALITIES, name):
                 assert torch.equal(weight, merged.state_dict()[name]), name
         exports = {"exported": load_export(case, f"{folder}/{at}"), "merged": merged}
         logits = {name: logits_of(model, case) for name, model in exports.items()}
@@ -229,6 +231,31 @@ def tiny_models():
     large = {"layer_types": alternating, "hidden_size_per_layer_input": 0, "attention_k_eq_v": True, "num_key_value_heads": 2}
     large |= {"num_global_key_value_heads": 1, "enable_moe_block": True, "num_experts": 4, "top_k_experts": 2}
     yield "gemma4_moe", t.Gemma4ForCausalLM(t.Gemma4TextConfig(**gemma | large, moe_intermediate_size=5))
+
+    heads = text | {"hidden_size": 12, "intermediate_size": 10, "num_attention_heads": 6, "num_key_value_heads": 2}
+    biases = {"attention_bias": True, "mlp_bias": True}
+    yield "granite", t.GraniteForCausalLM(t.GraniteConfig(**heads, **multipliers, **biases, tie_word_embeddings=True))
+    yield "glm4", t.Glm4ForCausalLM(t.Glm4Config(**text | {"head_dim": 12, "rope_parameters": dict(partial)}))
+    qwen |= {"num_hidden_layers": 3, "intermediate_size": 7, "mlp_only_layers": [2], "norm_topk_prob": False}
+    yield "qwen3_next", t.Qwen3NextForCausalLM(t.Qwen3NextConfig(**qwen | {"rope_parameters": dict(partial)}))
+    unified = {"layer_types": alternating, "attention_k_eq_v": True, "num_key_value_heads": 2, "num_global_key_value_heads": 1}
+    patches = {"patch_size": 1, "pooling_kernel_size": 2, "mm_embed_dim": 5, "output_proj_dims": 5, "mm_posemb_size": 3}
+    config = t.Gemma4UnifiedConfig(text_config=gemma | unified, vision_config=patches, audio_config={"audio_embed_dim": 3})
+    yield "gemma4_unified", t.Gemma4UnifiedForConditionalGeneration(config)
+    latent = text | top2 | {"num_key_value_heads": 2, "n_routed_experts": 4, "moe_intermediate_size": 3, "kv_lora_rank": 5}
+    # A large epsilon shows which normalizations ignore it. The values are smaller than the keys, and then larger.
+    latent |= {"qk_nope_head_dim": 3, "qk_rope_head_dim": 4, "rms_norm_eps": 1e-2}
+    flash = {"q_lora_rank": 6, "v_head_dim": 5, "attention_bias": True, "rope_parameters": {"rope_theta": 20.0}}
+    yield "glm4_moe_lite", t.Glm4MoeLiteForCausalLM(t.Glm4MoeLiteConfig(**latent, **flash))
+    other = {"q_lora_rank": None, "v_head_dim": 9, "rope_interleave": False, "mlp_layer_types": ["sparse", "dense"]}
+    other |= {"rope_parameters": yarn | {"mscale": 2.0, "mscale_all_dim": 1.5}, "max_position_embeddings": 256}
+    yield "glm4_moe_lite-yarn", t.Glm4MoeLiteForCausalLM(t.Glm4MoeLiteConfig(**latent | other))
+    glimmer = {"head_dim": 6, "sliding_window": 3, "attention_bias": True, "rms_norm_eps": 1e-2, "post_norm_eps": 1e-3}
+    glimmer |= {"qk_scale_factor": 1.7, "output_multiplier": 0.8, "final_logit_softcapping": 2.0}
+    tower = {key: value for key, value in vision.items() if key != "image_size"} | {"pos_emb_height": 2, "pos_emb_width": 2}
+    config = t.MuseGlimmerConfig(text_config=text | glimmer, vision_config=tower, out_hidden_size=32, projector_hidden_size=4)
+    yield "muse_glimmer", t.MuseGlimmerForConditionalGeneration(config)
+
     yield "mixtral", t.MixtralForCausalLM(t.MixtralConfig(**text | top2, num_local_experts=3))
     routing = {"n_routed_experts": 4, "num_experts_per_tok": 1, "norm_topk_prob": False}
     collapsed = t.Glm4MoeForCausalLM(t.Glm4MoeConfig(**text, **routing, **glm))
