@@ -185,6 +185,12 @@ describe('a tiny checkpoint on two sharded pods that are killed once @long', fun
     ['glm4_moe', 'Full', 1e-4],
     ['gemma4-packed', 'Full', 1e-4],
     ['gemma4_moe', 'Full', 1e-4],
+    ['granite-packed', 'Full', 3e-4],
+    ['glm4-packed', 'Full', 3e-4],
+    ['qwen3_next-packed', 'Full', 1e-4],
+    ['gemma4_unified-packed', 'Full', 1e-4],
+    ['glm4_moe_lite-packed', 'Full', 1e-4],
+    ['muse_glimmer-packed', 'Full', 3e-4],
   ] as const;
 
   for (const [name, sharding, tolerance] of jobs)

@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { peakBytes } from '../../worker/compile/budget/peak.ts';
 import { parameterCount, planTraining } from '../../worker/compile/build.ts';
 import { estimatedTarget, type PlanTarget } from '../../worker/compile/plan-target.ts';
+import { attentionFallback } from '../../worker/engine/attention-choice.ts';
 import { gpuModels } from '../../worker/engine/gpu-models.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
@@ -39,14 +40,26 @@ const models: Readonly<Record<string, Model>> = {
   ministral3: decoder({}),
   phi3: decoder({}),
   qwen3_5_text: decoder({ full_attention_interval: 2 }),
-  // Its head size is 256, which cuDNN takes on an H200, but not on an A100.
   gemma3_text: decoder({ sliding_window: 512, sliding_window_pattern: 2 }),
   granitemoe: decoder({ hidden_size: 1024, intermediate_size: 512, num_local_experts: 32, num_experts_per_tok: 8 }),
   qwen3_moe: decoder({ head_dim: 128 }),
   qwen3_5_moe_text: decoder({ full_attention_interval: 2 }),
   glm4_moe: decoder({ head_dim: 128 }),
-  // Its full attention has a head size of 512, which cuDNN does not take.
   gemma4_text: decoder({ enable_moe_block: true, num_experts: 128, top_k_experts: 8, moe_intermediate_size: 704 }),
+  gemma4_unified_text: decoder({
+    hidden_size: 3840,
+    intermediate_size: 15_360,
+    num_attention_heads: 16,
+    num_key_value_heads: 8,
+    num_global_key_value_heads: 1,
+    attention_k_eq_v: true,
+    final_logit_softcapping: 30,
+  }),
+  granite: decoder({ intermediate_size: 12_800, num_key_value_heads: 8, vocab_size: 49_159, logits_scaling: 16 }),
+  glm4: decoder({}),
+  qwen3_next: decoder({ full_attention_interval: 2 }),
+  glm4_moe_lite: decoder({}),
+  muse_glimmer_text: decoder({ sliding_window: 1024 }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
   bert: {
     config: { num_hidden_layers: 2 },
@@ -56,6 +69,11 @@ const models: Readonly<Record<string, Model>> = {
   vit: { config: { num_hidden_layers: 2 }, options: { labels }, batchSize: 64 },
   resnet: { config: { depths: [1, 1], hidden_sizes: [256, 512] }, options: { labels }, batchSize: 64 },
 };
+
+const headSize512 = ['gemma4_text', 'gemma4_unified_text'];
+const headSize256 = ['gemma3_text', 'qwen3_5_text', 'qwen3_5_moe_text', 'qwen3_next', 'glm4_moe_lite'];
+/** The types with heads that are too large for cuDNN, by GPU. All others must have fused attention in every layer. */
+const unfused: Readonly<Record<string, string[]>> = { a100: [...headSize256, ...headSize512], h200: headSize512 };
 
 const lora = { rank: 16, targetModules: 'all-linear' } as const;
 const methods = { 'full training': {}, LoRA: { lora }, QLoRA: { lora, quantization: 'nf4' } } as const;
@@ -158,12 +176,14 @@ describe('compiling for a GPU without one @e2e @linux', function () {
             });
             const ranks = { worldSize: 16, ranksPerPod: 8 };
             const request = { program, parameters: {}, batchSize, seed: 0, recycling: true, ranks, ...communication };
-            const peakOn = async (target: PlanTarget) => peakBytes(await planTraining(request, target));
-            const estimated = await peakOn(estimatedTarget(settings, true, gpu));
-            const compiled = await peakOn((compiling ??= devicelessTarget(settings, gpu, withPlugin)));
+            const estimated = peakBytes(await planTraining(request, estimatedTarget(settings, true, gpu)));
+            const planned = await planTraining(request, (compiling ??= devicelessTarget(settings, gpu, withPlugin)));
+            const compiled = peakBytes(planned);
             const figures = `${formatBytes(estimated)} estimated, ${formatBytes(compiled)} compiled`;
             console.log(`      ${figures}`);
             assert.ok(estimated >= compiled, figures);
+            const fallsBack = planned.notes.some((note) => note.startsWith(attentionFallback));
+            assert.equal(fallsBack, unfused[gpu.name]!.includes(type), planned.notes.join('\n'));
           });
         }
   }

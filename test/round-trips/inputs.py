@@ -20,7 +20,7 @@ import trl
 sys.path.append(str(Path(__file__).parents[2] / "worker/models/hugging-face/testing"))
 from reference import tiny_models
 
-VISION = re.compile("visual|vision|multi_modal_projector")
+VISION = re.compile("visual|vision|multi_modal_projector|embed_audio")
 NEW_TOKENS = ["<a>", "<b>"]
 # Tokens that the stages add. Until then, each is three characters.
 STAGE_TOKENS = ["<c>", "<d>"]

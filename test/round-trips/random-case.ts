@@ -41,6 +41,12 @@ export const architectures = {
   qwen3_5_moe_text: withExperts,
   glm4_moe: withExperts,
   gemma4_moe: withExperts,
+  granite: {},
+  glm4: { others: ['o_proj', 'gate_up_proj', 'down_proj'] },
+  qwen3_next: { hasExperts: true, others: ['o_proj', 'in_proj_qkvz', 'in_proj_ba', 'out_proj'] },
+  glm4_moe_lite: { ...withExperts, attention: ['kv_b_proj', 'kv_a_proj_with_mqa', 'q_a_proj', 'q_b_proj'] },
+  gemma4_unified: { isMultimodal: true, others: ['o_proj', 'up_proj', 'patch_dense', 'embedding_projection'] },
+  muse_glimmer: { isMultimodal: true },
   'gemma3-vision': { isMultimodal: true },
   gemma4: { isMultimodal: true },
   mistral3: { isMultimodal: true },
@@ -156,6 +162,16 @@ export function randomCase(seed: number, index: number, redraws = 0): RoundTripC
 
 /** Whether the model has a table of inputs for each layer, like the small variants of Gemma 4. */
 export const hasLayerInputs = ({ architecture }: Base) => ['gemma4', 'gemma4_text'].includes(architecture);
+
+/** Whether a job has LoRA matrices or single trained rows for the embedding, from the input's adapter or its own. */
+export function adaptsEmbedding({ base, adapter, stages }: RoundTripCase, stage: Stage | undefined): boolean {
+  const { embedding } = modulesOf(base.architecture);
+  const { target_modules: targets = [], trainable_token_indices: tokens } = adapter?.settings ?? {};
+  const isInInput = targets.includes(embedding) || tokens !== undefined || adapter?.writer === 'trlWithChatTemplate';
+  if (stage === undefined || stage.lora === 'none') return isInInput;
+  const ownTargets = stages.flatMap(({ lora }) => (typeof lora === 'object' ? [lora.targetModules].flat() : []));
+  return isInInput || ownTargets.includes(embedding) || stage.addedTokens.length > 0;
+}
 
 /** Whether an adapter of the case trains all rows of the embedding or of the head, but not of both. */
 export function hasOneTable({ base, adapter, stages: [{ lora }] }: RoundTripCase): boolean {

@@ -1,4 +1,4 @@
-import { hasLayerInputs, hasOneTable, modulesOf, type RoundTripCase, type Stage } from './random-case.ts';
+import { adaptsEmbedding, hasLayerInputs, hasOneTable, modulesOf, type RoundTripCase, type Stage } from './random-case.ts';
 
 /** A reason of docs/guides/hugging-face.md for which Hayate may refuse a job. */
 interface Reason {
@@ -35,6 +35,11 @@ const reasons: Reason[] = [
     name: "adding tokens to Gemma 4's inputs for each layer",
     message: /vocab_size_per_layer_input/,
     isTrue: ({ base }, stage) => hasLayerInputs(base) && Boolean(stage?.addedTokens.length),
+  },
+  {
+    name: "adapting Muse Glimmer's normalized embedding",
+    message: /PEFT skips the normalization of this embedding/,
+    isTrue: (testCase, stage) => testCase.base.architecture === 'muse_glimmer' && adaptsEmbedding(testCase, stage),
   },
   {
     name: 'adding tokens to a tied embedding while LoRA saves the head',

@@ -61,6 +61,14 @@ describe('the estimate of a deep model @integration', function () {
     });
   }
 
+  const periods = { granite: 1, glm4: 1, glm4_moe_lite: 1, qwen3_next: 4, muse_glimmer_text: 4, gemma4_unified_text: 6 };
+  for (const [type, period] of Object.entries(periods))
+    it(`folds the repeating layers of ${type} @long`, async () => {
+      const { traces } = await trace({ model_type: type, num_hidden_layers: 12 * period }, { sequenceLength: 64 });
+      // The first and the last layers may differ from the others.
+      assert.ok(traces.training.graph.repeats!.count >= 10, JSON.stringify(traces.training.graph.repeats?.count));
+    });
+
   it('builds as many nodes, and leads to as many different segments, at any depth', async () => {
     const workAt = async (layers: number) => {
       const { estimator, builder, search } = await trace({ num_hidden_layers: layers });

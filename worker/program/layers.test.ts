@@ -5,7 +5,7 @@ import { captureEvaluation, captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
 import { runGraph } from '../graph/testing/run-graph.ts';
 import type { TrainingProgram } from './define.ts';
-import { classToken, multiHeadAttention, positionEmbedding, rmsNormalization, tiedOutputHead } from './layers.ts';
+import { classToken, latentAttention, split, multiHeadAttention, positionEmbedding, rmsNormalization, tiedOutputHead } from './layers.ts';
 import { inputValues, layerModels } from './testing/layer-models.ts';
 
 const request = { parameters: {}, batchSize: 2, seed: 1 };
@@ -108,6 +108,8 @@ describe('invalid layer arguments', () => {
     [() => attention({}).apply([of(5, 8), of(3, 8), of(5)]), /with a mask of \[batchSize, 3\]/],
     [() => attention({ rotary: { theta: 10 } }).apply(of(5, 12)), /need an even headDim, not 3/],
     [() => attention({ rotary: { frequencies: [1, 1, 1] } }).apply(of(5, 16)), /at most 2 frequencies, not 3/],
+    [() => split({ sizes: [2, 3] }).apply(of(5, 8)), /needs one input with 5 features/],
+    [() => latentAttention().apply([of(5, 2, 4), of(5, 2, 8), of(5, 4)]), /takes q and kv of/],
     [() => rmsNormalization({ epsilon: 0 }), /epsilon must be a positive number, not 0/],
     [() => positionEmbedding({ maxLength: 4 }).apply(of(5, 8)), /has 5 positions, but maxLength is 4/],
     [() => classToken().apply(of(2, 2, 8)), /needs an input of \[batchSize, length, features\]/],

@@ -43,12 +43,12 @@ describe('fromPretrained', function () {
     use_sliding_window: null,
   };
   const refused: [string, Json, BuildOptions, RegExp][] = [
-    ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; use a model of type bert, gemma3, .*defineArch/],
+    ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; .*hugging-face.md#supported-models, or add/],
     [
       'llama',
       { model_type: 'olmoe', num_experts: 8 },
       {},
-      /"olmoe" is not supported; .*qwen3_moe.* defineArchitecture/,
+      /"olmoe" is not supported; .* defineArchitecture \(docs\/guides\/hugging-face.md#add-an-architecture\)$/,
     ],
     [
       'qwen3_5',
@@ -56,7 +56,14 @@ describe('fromPretrained', function () {
       {},
       /num_experts in config.json is not supported/,
     ],
-    ['mistral3', { model_type: 'llava' }, {}, /model_type "llava" is not supported; use a model of type [\w, ]+$/],
+    ['mistral3', { model_type: 'llava' }, {}, /"llava" is not supported; choose a model from \S+#supported-models$/],
+    ['gemma4_unified', { hidden_size_per_layer_input: 4 }, {}, /hidden_size_per_layer_input: 4 in config.json/],
+    ['gemma4_unified', { enable_moe_block: true }, {}, /enable_moe_block: true .*this model_type has no experts/],
+    ['glm4_moe_lite', { num_key_value_heads: 1 }, {}, /latent attention needs as many as num_attention_heads/],
+    ['glm4_moe_lite', { head_dim: 6 }, {}, /head_dim: 6 .*another name for qk_rope_head_dim/],
+    ['glm4_moe_lite', { num_hidden_layers: 3 }, {}, /mlp_layer_types: .*one for each of num_hidden_layers/],
+    ['muse_glimmer', { layer_rope_theta: [0] }, {}, /layer_rope_theta: .*one for each of num_hidden_layers/],
+    ['muse_glimmer', {}, { lora: { targetModules: ['embed_tokens'] } }, /PEFT skips the normalization of this embed/],
     ['qwen3_5', { num_hidden_layers: 1, layer_types: null }, {}, /which also have model.language_model.layers.1/],
     [
       'mistral3',

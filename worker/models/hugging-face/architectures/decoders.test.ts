@@ -6,6 +6,8 @@ import { join } from 'node:path';
 import { openEngine } from '../../../engine/open.ts';
 import { defaultStorage } from '../../../io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../../export/write-model.ts';
+import { isCausal } from '../config.ts';
+import { multimodalModels } from '../multimodal.ts';
 import {
   addSmolLm3,
   type Case,
@@ -16,8 +18,13 @@ import {
   smolLm3,
 } from '../testing/fine-tune.ts';
 import { transformersPython } from '../testing/python.ts';
+import { architectures } from './architecture.ts';
 
-const matrix = ['qwen3_5', 'qwen3_5_text', 'gemma3-vision', 'mistral3', 'phi3', 'smollm3'].flatMap((model) =>
+const withoutExperts = [
+  ...['qwen3_5', 'qwen3_5_text', 'gemma3-vision', 'mistral3', 'phi3', 'smollm3'],
+  ...['granite', 'glm4', 'gemma4_unified', 'muse_glimmer'],
+];
+const matrix = withoutExperts.flatMap((model) =>
   [false, true].flatMap((packed) =>
     [false, true].map((isLora): [string, Case] => [
       `${model}, ${packed ? 'packed' : 'unpacked'}, ${isLora ? 'with LoRA' : 'in full'}`,
@@ -40,8 +47,31 @@ matrix.push(
   ['gemma3-vision, with a saved table', { ...tied, ...saved }],
 );
 
+/** Copied before any test runs, because tests add architectures. */
+const builtIn = [...architectures.values()];
+
 describe('the guide to Hugging Face models', () => {
   const guide = readFileSync(join(import.meta.dirname, '../../../../docs/guides/hugging-face.md'), 'utf8');
+
+  const table = guide.slice(guide.indexOf('## Supported models'), guide.indexOf('## Fine-tune with a manifest'));
+  const rows = Array.from(table.matchAll(/^\| (\w[^|]*?) +\| `(\w+)`/gm), ([, family, type]) => ({ family, type }));
+
+  it('lists the type of every supported model once, and no other', () => {
+    // Such a type stands for that of its text model.
+    const wrapped = new Set(multimodalModels.values().map(({ textType }) => textType));
+    const listed = rows.map(({ type }) => type!);
+    const own = builtIn.map(({ modelType }) => modelType).filter((type) => listed.includes(type) || !wrapped.has(type));
+    assert.deepEqual(listed.toSorted(), [...own, ...multimodalModels.keys()].map(String).sort());
+  });
+
+  it("has the families of language models that README's first paragraph names", () => {
+    const readme = readFileSync(join(import.meta.dirname, '../../../../README.md'), 'utf8');
+    const named = /Fine-tune\s+\[([^\]]+)\]/.exec(readme)![1]!.split(/,\s+|\s+or\s+/);
+    const isLanguageModel = (type: string) =>
+      multimodalModels.has(type) || isCausal(architectures.get(type)!.classes.languageModel ?? '');
+    const families = rows.filter(({ type }) => isLanguageModel(type!)).map(({ family }) => family);
+    assert.deepEqual(new Set(named.map((name) => name.replace(/\s+/, ' '))), new Set(families));
+  });
 
   it('shows the tested SmolLM3, in under 40 lines', () => {
     const example = readFileSync(smolLm3, 'utf8');
