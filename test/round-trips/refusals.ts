@@ -1,4 +1,11 @@
-import { adaptsEmbedding, hasLayerInputs, hasOneTable, modulesOf, type RoundTripCase, type Stage } from './random-case.ts';
+import {
+  adaptsEmbedding,
+  hasLayerInputs,
+  hasOneTable,
+  modulesOf,
+  type RoundTripCase,
+  type Stage,
+} from './random-case.ts';
 
 /** A reason of docs/guides/hugging-face.md for which Hayate may refuse a job. */
 interface Reason {

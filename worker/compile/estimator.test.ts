@@ -61,7 +61,14 @@ describe('the estimate of a deep model @integration', function () {
     });
   }
 
-  const periods = { granite: 1, glm4: 1, glm4_moe_lite: 1, qwen3_next: 4, muse_glimmer_text: 4, gemma4_unified_text: 6 };
+  const periods = {
+    granite: 1,
+    glm4: 1,
+    glm4_moe_lite: 1,
+    qwen3_next: 4,
+    muse_glimmer_text: 4,
+    gemma4_unified_text: 6,
+  };
   for (const [type, period] of Object.entries(periods))
     it(`folds the repeating layers of ${type} @long`, async () => {
       const { traces } = await trace({ model_type: type, num_hidden_layers: 12 * period }, { sequenceLength: 64 });

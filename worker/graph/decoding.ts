@@ -37,7 +37,9 @@ const cachingLayers = new Set([
   ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
     ' ',
   ),
-  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead Split LatentAttention'.split(' '),
+  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead Split LatentAttention'.split(
+    ' ',
+  ),
   ...'PositionEmbedding CausalAttention GatedDeltaRule'.split(' '),
 ]);
 

@@ -5,7 +5,15 @@ import { captureEvaluation, captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
 import { runGraph } from '../graph/testing/run-graph.ts';
 import type { TrainingProgram } from './define.ts';
-import { classToken, latentAttention, split, multiHeadAttention, positionEmbedding, rmsNormalization, tiedOutputHead } from './layers.ts';
+import {
+  classToken,
+  latentAttention,
+  multiHeadAttention,
+  positionEmbedding,
+  rmsNormalization,
+  split,
+  tiedOutputHead,
+} from './layers.ts';
 import { inputValues, layerModels } from './testing/layer-models.ts';
 
 const request = { parameters: {}, batchSize: 2, seed: 1 };

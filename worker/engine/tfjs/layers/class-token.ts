@@ -17,7 +17,7 @@ export class ClassToken extends ConfiguredLayer<LayerOptions> {
   }
 
   override computeMask(inputs: tf.Tensor | tf.Tensor[], masks?: tf.Tensor | tf.Tensor[]): tf.Tensor {
-    const mask = super.computeMask(inputs, masks);
+    const mask = super.computeMask(inputs, masks) as tf.Tensor;
     return mask && tf.tidy(() => tf.concat([tf.ones([mask.shape[0], 1], 'bool'), mask], 1));
   }
 

@@ -31,7 +31,12 @@ export class LatentAttention extends CausalAttention {
     // The fused kernel has one size for all three. Zeros change no score, and give outputs that are cut off.
     const headDim = Math.max(queryDim, valueDim);
     const padded = (x: tf.Tensor) =>
-      x.shape[3] === headDim ? x : tf.pad(x, x.shape.map((size, axis) => [0, axis === 3 ? headDim - size : 0]));
+      x.shape[3] === headDim
+        ? x
+        : tf.pad(
+            x,
+            x.shape.map((size, axis) => [0, axis === 3 ? headDim - size : 0]),
+          );
     const y = super.forward([padded(queries), padded(keys), padded(values!), ...positions], training, queryDim);
     if (valueDim === headDim) return y;
     const outputs = tf.slice(tf.reshape(y, [batchSize, length, heads, headDim]), 0, [-1, -1, -1, valueDim]);

@@ -21,7 +21,10 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   const pairs = 'theta' in rotary ? headDim / 2 : rotary.frequencies.length;
   const table = (data: Float32Array) => tf.tensor(first === 0 ? data : data.slice(first * pairs), [length, 1, pairs]);
   const [cos, sin] = tablesOf(rotary, first + length, pairs).map(table) as [tf.Tensor, tf.Tensor];
-  const [real, imaginary, ...rest] = (rotary.interleaved ? splitPairs : splitHalves)(x, pairs) as [tf.Tensor, tf.Tensor];
+  const [real, imaginary, ...rest] = (rotary.interleaved ? splitPairs : splitHalves)(x, pairs) as [
+    tf.Tensor,
+    tf.Tensor,
+  ];
   return tf.concat<tf.Tensor4D>(
     [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin)), ...rest],
     3,

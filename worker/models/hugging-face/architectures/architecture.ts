@@ -37,8 +37,8 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /**
-   * Whether the module `embed_tokens` of transformers normalizes its output. PEFT would then not compute what its merged
-   * adapter does, so LoRA may only train that module in full. Default: false.
+   * Whether the module `embed_tokens` of transformers normalizes its output. With PEFT, an adapter of that module then
+   * differs from its merged model, so LoRA may only train the module in full. Default: false.
    */
   hasNormalizedEmbedding?: boolean;
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */

@@ -179,7 +179,13 @@ export function gatedMlp(
 
 /** A {@link gatedMlp} with SiLU, in which `gate_up_proj` takes the place of `gate_proj` and `up_proj`. */
 export function fusedGatedMlp(nn: Modules, config: DecoderConfig, name: string): Module {
-  const linear = (projection: string, outputs: number) => nn.linear(`${name}.${projection}`, outputs, { useBias: false });
+  const linear = (projection: string, outputs: number) =>
+    nn.linear(`${name}.${projection}`, outputs, { useBias: false });
   return (x) =>
-    applyLayers(x, linear('gate_up_proj', 2 * config.intermediate_size), swiGlu(), linear('down_proj', config.hidden_size));
+    applyLayers(
+      x,
+      linear('gate_up_proj', 2 * config.intermediate_size),
+      swiGlu(),
+      linear('down_proj', config.hidden_size),
+    );
 }

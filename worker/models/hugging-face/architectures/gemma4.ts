@@ -66,7 +66,8 @@ function hasKeysToShare(config: Config): boolean {
 const hasExpertSizes = ({ enable_moe_block, num_experts, top_k_experts, moe_intermediate_size }: Config) =>
   !enable_moe_block || ![num_experts, top_k_experts, moe_intermediate_size].includes(undefined);
 
-const withChecks = (schema: typeof gemma4Config) => schema
+const withChecks = (schema: typeof gemma4Config) =>
+  schema
     .refine(...oneTypePerLayer)
     .refine(hasKeysToShare, { path: ['num_kv_shared_layers'], error: 'no earlier layer has the same type' })
     .refine(
@@ -120,7 +121,10 @@ defineArchitecture({
       max_position_embeddings: size.default(262_144),
       sliding_window: size.default(1024),
       hidden_size_per_layer_input: z.int().min(0).max(0).default(0),
-      enable_moe_block: z.boolean().refine((isEnabled) => !isEnabled, 'this model_type has no experts').default(false),
+      enable_moe_block: z
+        .boolean()
+        .refine((isEnabled) => !isEnabled, 'this model_type has no experts')
+        .default(false),
     }),
   ),
 });

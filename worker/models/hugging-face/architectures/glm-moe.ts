@@ -6,29 +6,29 @@ import { extendedRopeParameters, rotaryShare } from './rope.ts';
 
 export const glmExpertsConfig = {
   ...loadBalancingConfig,
-    n_routed_experts: expertCount.default(128),
-    n_shared_experts: size.max(16).default(1),
-    num_experts_per_tok: expertCount.default(8),
-    moe_intermediate_size: width.default(1408),
-    norm_topk_prob: z.boolean().default(true),
-    routed_scaling_factor: positive.default(1),
-    n_group: expertCount.default(1),
-    topk_group: expertCount.default(1),
-    num_nextn_predict_layers: z.int().min(0).max(16).optional(),
-    num_mtp_layers: z.int().min(0).max(16).default(1),
+  n_routed_experts: expertCount.default(128),
+  n_shared_experts: size.max(16).default(1),
+  num_experts_per_tok: expertCount.default(8),
+  moe_intermediate_size: width.default(1408),
+  norm_topk_prob: z.boolean().default(true),
+  routed_scaling_factor: positive.default(1),
+  n_group: expertCount.default(1),
+  topk_group: expertCount.default(1),
+  num_nextn_predict_layers: z.int().min(0).max(16).optional(),
+  num_mtp_layers: z.int().min(0).max(16).default(1),
 };
 type ExpertsConfig = z.output<z.ZodObject<typeof glmExpertsConfig>> & { num_hidden_layers: number };
 
 export const glmExperts = (config: ExpertsConfig): MixtureOfExpertsOptions => ({
-      numExperts: config.n_routed_experts,
-      topK: config.num_experts_per_tok,
-      units: config.moe_intermediate_size,
-      scoring: 'sigmoid',
-      useSelectionBias: true,
-      groups: { count: config.n_group, topK: config.topk_group },
-      normalize: config.norm_topk_prob,
-      scale: config.routed_scaling_factor,
-      shared: { name: 'shared_experts', units: config.n_shared_experts * config.moe_intermediate_size },
+  numExperts: config.n_routed_experts,
+  topK: config.num_experts_per_tok,
+  units: config.moe_intermediate_size,
+  scoring: 'sigmoid',
+  useSelectionBias: true,
+  groups: { count: config.n_group, topK: config.topk_group },
+  normalize: config.norm_topk_prob,
+  scale: config.routed_scaling_factor,
+  shared: { name: 'shared_experts', units: config.n_shared_experts * config.moe_intermediate_size },
 });
 
 /** The layers for multi-token prediction, which follow the others. */

@@ -47,7 +47,10 @@ defineArchitecture({
     const { rms_norm_eps: epsilon, final_logit_softcapping: cap } = config;
     const norm = (name: string) => {
       if (name === `${task.backbone}.norm`) return nn.rmsNorm(name, { epsilon });
-      return nn.rmsNorm(name, { epsilon: name.includes('.post_') ? config.post_norm_eps : epsilon, zeroCentered: true });
+      return nn.rmsNorm(name, {
+        epsilon: name.includes('.post_') ? config.post_norm_eps : epsilon,
+        zeroCentered: true,
+      });
     };
     return decoder(nn, config, task, {
       afterEmbedding: [rmsNormalization({ epsilon, useScale: false })],

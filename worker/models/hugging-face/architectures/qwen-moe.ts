@@ -52,7 +52,9 @@ defineArchitecture({
     return decoder(nn, config, task, {
       attention: (path) => selfAttention(nn, config, `${path}.self_attn`, attention),
       mlp: (path, layer) =>
-        isDenseLayer(config, layer) ? gatedMlp(nn, config, `${path}.mlp`) : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
+        isDenseLayer(config, layer)
+          ? gatedMlp(nn, config, `${path}.mlp`)
+          : mixtureOfExperts(nn, config, `${path}.mlp`, experts),
     });
   },
 });
