@@ -10,6 +10,9 @@ export class LatentAttention extends CausalAttention {
     const [q = [], kv = [], sharedKey = []] = shapes as Shape[];
     const ownKeyDim = q[3]! - sharedKey[2]!;
     const valueDim = kv[3]! - ownKeyDim;
+    const { rotary } = this.options;
+    if (rotary && ('theta' in rotary || 2 * rotary.frequencies.length > sharedKey[2]!))
+      throw new TypeError(`${this.name} rotates only the shared key; give rotary one frequency for each of its pairs`);
     const areHeads = q.length === 4 && kv.length === 4 && q[2] === kv[2] && sharedKey.length === 3;
     if (areHeads && ownKeyDim > 0 && valueDim > 0) return [q[0]!, q[1]!, q[2]! * valueDim];
     const expected = 'q and kv of [batchSize, length, heads, features], and a key of [batchSize, length, features]';
@@ -30,13 +33,10 @@ export class LatentAttention extends CausalAttention {
 
     // The fused kernel has one size for all three. Zeros change no score, and give outputs that are cut off.
     const headDim = Math.max(queryDim, valueDim);
-    const padded = (x: tf.Tensor) =>
-      x.shape[3] === headDim
-        ? x
-        : tf.pad(
-            x,
-            x.shape.map((size, axis) => [0, axis === 3 ? headDim - size : 0]),
-          );
+    const padded = (x: tf.Tensor) => {
+      const paddings = x.shape.map((size, axis): [number, number] => [0, axis === 3 ? headDim - size : 0]);
+      return x.shape[3] === headDim ? x : tf.pad(x, paddings);
+    };
     const y = super.forward([padded(queries), padded(keys), padded(values!), ...positions], training, queryDim);
     if (valueDim === headDim) return y;
     const outputs = tf.slice(tf.reshape(y, [batchSize, length, heads, headDim]), 0, [-1, -1, -1, valueDim]);
