@@ -71,9 +71,11 @@ describe('the estimate of a deep model @integration', function () {
   };
   for (const [type, period] of Object.entries(periods))
     it(`folds the repeating layers of ${type} @long`, async () => {
-      const { traces } = await trace({ model_type: type, num_hidden_layers: 12 * period }, { sequenceLength: 64 });
+      const layers = Math.max(20, 5 * period);
+      const { traces } = await trace({ model_type: type, num_hidden_layers: layers }, { sequenceLength: 64 });
       // The first and the last layers may differ from the others.
-      assert.ok(traces.training.graph.repeats!.count >= 10, JSON.stringify(traces.training.graph.repeats?.count));
+      const { count = 0 } = traces.training.graph.repeats ?? {};
+      assert.ok(count >= layers / period - 2, `${count} periods`);
     });
 
   it('builds as many nodes, and leads to as many different segments, at any depth', async () => {

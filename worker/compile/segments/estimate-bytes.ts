@@ -16,6 +16,9 @@ type Axes = [batch: number, length: number, heads: number, headSize: number];
 /** Of cuBLAS. */
 const maxWorkspaceBytes = 32 * 2 ** 20;
 
+/** Tensor cores take bfloat16 matrices whose sizes are multiples of this. */
+const tensorCoreMultiple = 8;
+
 /** XLA's own order and fusions differ from the model. test/gpu/deviceless.test.ts checks that this covers a step. */
 const gpuMargin = 1.1;
 
@@ -61,22 +64,34 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
-  /** By operand and groups. A copy stays alive from a grouped matmul to those of its backward pass. */
-  const operandCopies = new Map<string, Buffer>();
+  /** By operand. A copy stays alive from a matmul to those of its backward pass. */
+  const operandCopies = new Map<unknown, Buffer>();
+  const copyOperand = (key: unknown, bytes: number, stage: number) => {
+    const copy = operandCopies.get(key) ?? allocate(bytes, stage).reads[0]!;
+    copy.first = Math.min(copy.first, stage);
+    copy.last = Math.max(copy.last, stage);
+    operandCopies.set(key, copy);
+  };
   const allocateBlocks = ({ inputs, outputs }: Call, grouped: GroupedMatMul, stage: number) => {
     const { temporaries, sharedCopies } = blockedWork(grouped, gpu ? 'gpu' : 'cpu');
     const bytesPerElement = elementBytes[typeOf(outputs[0]!).type];
     allocate((temporaries - sharedCopies.weights - sharedCopies.x) * bytesPerElement, stage);
     for (const [operand, elements] of Object.entries(sharedCopies)) {
       const key = JSON.stringify([operand, inputs[operand], inputs['groups']]);
-      const copy = operandCopies.get(key) ?? allocate(elements * bytesPerElement, stage).reads[0]!;
-      copy.first = Math.min(copy.first, stage);
-      copy.last = Math.max(copy.last, stage);
-      operandCopies.set(key, copy);
+      copyOperand(key, elements * bytesPerElement, stage);
     }
+  };
+  /** XLA pads a matrix for the tensor cores. That copies a parameter, such as a head with an odd vocabulary. */
+  const padParameter = (id: number, stage: number) => {
+    const { type, shape } = typeOf(id);
+    const state = stateOf(id);
+    const isParameter = state.isStored && state.reads.length === 0;
+    if (isParameter && type === 'bf16' && shape.slice(-2).some((size) => size % tensorCoreMultiple !== 0))
+      copyOperand(state, tensorBytes(typeOf(id)), stage);
   };
 
   const returned = new Set(results);
+  const caps = gpu ? softCapsOfLogits(calls) : [];
   for (const call of calls) {
     const inputs = inputsOf(call);
     const output = call.outputs[0] as number;
@@ -85,7 +100,7 @@ export function estimateSegmentBytes(
     else if (call.kernel === 'Barrier') {
       for (const id of inputs) store(id, stage);
       call.outputs.forEach((id, at) => states.set(id, { ...stateOf(inputs[at] as number), stage }));
-    } else if (isFused(call)) {
+    } else if (isFused(call) && !caps.includes(call)) {
       const reads = [...new Set(inputs.flatMap((id) => stateOf(id).reads))];
       for (const id of call.outputs) states.set(id, { reads, stage: stage - 1, isStored: false });
       // XLA stores a residual sum instead of duplicating it into its many consumers.
@@ -93,6 +108,7 @@ export function estimateSegmentBytes(
       if (returned.has(output) || (/^AddN?$/.test(call.kernel) && operands.length > 1)) store(output, stage);
     } else {
       for (const id of inputs) {
+        if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
         if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
         // Quantization reads its input twice: for the scales, and for the levels.
         if (call.kernel === 'QuantizeBlocks') store(id, stage);
@@ -113,6 +129,17 @@ export function estimateSegmentBytes(
   const peak = Math.max(peakOf(buffers, end), gpu ? peakBesideResults(buffers, resultSizes, end) : 0);
   const workspace = calls.some(isContraction) ? Math.min(maxWorkspaceBytes, Math.floor(peak / (gpu ? 2 : 16))) : 0;
   return Math.max(Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace, sumOf(resultSizes));
+}
+
+/** The tanh that caps logits, as in Gemma 4. On a GPU, XLA stores its result, which the loss and its gradient read. */
+function softCapsOfLogits(calls: readonly Call[]): Call[] {
+  const producers = new Map(calls.map((call) => [call.outputs[0], call]));
+  const sourceOf = (call: Call) => producers.get(inputsOf(call)[0]);
+  const capBefore = (call: Call | undefined): Call[] => {
+    if (call === undefined || !isFusible(call)) return [];
+    return call.kernel === 'Tanh' ? [call] : capBefore(sourceOf(call));
+  };
+  return calls.filter(({ kernel }) => kernel === 'SoftmaxCrossEntropy').flatMap((loss) => capBefore(sourceOf(loss)));
 }
 
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
