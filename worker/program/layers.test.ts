@@ -118,7 +118,10 @@ describe('invalid layer arguments', () => {
     [() => attention({ rotary: { frequencies: [1, 1, 1] } }).apply(of(5, 16)), /at most 2 frequencies, not 3/],
     [() => split({ sizes: [2, 3] }).apply(of(5, 8)), /needs one input with 5 features/],
     [() => latentAttention().apply([of(5, 2, 4), of(5, 2, 8), of(5, 4)]), /takes q and kv of/],
-    [() => latentAttention({ rotary: { theta: 9 } }).apply([of(5, 2, 4), of(5, 2, 8), of(5, 2)]), /only the shared key/],
+    [
+      () => latentAttention({ rotary: { theta: 9 } }).apply([of(5, 2, 4), of(5, 2, 8), of(5, 2)]),
+      /only the shared key/,
+    ],
     [() => rmsNormalization({ epsilon: 0 }), /epsilon must be a positive number, not 0/],
     [() => positionEmbedding({ maxLength: 4 }).apply(of(5, 8)), /has 5 positions, but maxLength is 4/],
     [() => classToken().apply(of(2, 2, 8)), /needs an input of \[batchSize, length, features\]/],
