@@ -64,9 +64,9 @@ describe('the guide to Hugging Face models', () => {
     assert.deepEqual(listed.toSorted(), [...own, ...multimodalModels.keys()].map(String).sort());
   });
 
-  it("has the families of language models that README's first paragraph names", () => {
+  it("has the families of language models that README names", () => {
     const readme = readFileSync(join(import.meta.dirname, '../../../../README.md'), 'utf8');
-    const named = /Fine-tune\s+\[([^\]]+)\]/.exec(readme)![1]!.split(/,\s+|\s+or\s+/);
+    const named = /\[([^\]]+)\]\(\S+#supported-models\)/.exec(readme)![1]!.split(/,\s+|\s+or\s+/);
     const isLanguageModel = (type: string) =>
       multimodalModels.has(type) || isCausal(architectures.get(type)!.classes.languageModel ?? '');
     const families = rows.filter(({ type }) => isLanguageModel(type!)).map(({ family }) => family);
