@@ -16,6 +16,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   'large-weights': () => import('./large-weights/main.ts'),
   largest: () => import('./pytorch/largest.ts'),
   loss: () => import('./pytorch/loss-parity.ts'),
+  mamba: () => import('./experts/mamba.ts'),
   pytorch: () => import('./pytorch/suite.ts'),
   membership: () => import('./membership.ts'),
   memory: () => import('./memory.ts'),

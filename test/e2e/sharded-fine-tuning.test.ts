@@ -180,6 +180,8 @@ describe('a tiny checkpoint on two sharded pods that are killed once @long', fun
   const jobs = [
     ['qwen3_5-packed', 'Full', 3e-4],
     ['granitemoe', 'Optimizer', 1e-4],
+    ['granitemoehybrid-packed', 'Full', 1e-4],
+    ['nemotron_h-packed', 'Full', 1e-4],
     ['qwen3_moe-balanced', 'Full', 1e-4],
     ['qwen3_5_moe-packed', 'Full', 1e-4],
     ['glm4_moe', 'Full', 1e-4],

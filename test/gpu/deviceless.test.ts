@@ -60,6 +60,31 @@ const models: Readonly<Record<string, Model>> = {
   qwen3_next: decoder({ full_attention_interval: 2 }),
   glm4_moe_lite: decoder({}),
   muse_glimmer_text: decoder({ sliding_window: 1024 }),
+  // Granite 4.0 H Tiny.
+  granitemoehybrid: decoder({
+    layer_types: ['mamba', 'attention'],
+    vocab_size: 100_352,
+    hidden_size: 1536,
+    intermediate_size: 512,
+    num_attention_heads: 12,
+    num_key_value_heads: 4,
+    num_local_experts: 64,
+    num_experts_per_tok: 6,
+    mamba_n_heads: 48,
+    mamba_d_state: 128,
+  }),
+  // Nemotron 3 Nano 30B-A3B.
+  nemotron_h: decoder({
+    num_hidden_layers: 3,
+    hybrid_override_pattern: 'M*E',
+    hidden_size: 2688,
+    num_key_value_heads: 2,
+    mamba_num_heads: 64,
+    n_routed_experts: 128,
+    num_experts_per_tok: 6,
+    moe_intermediate_size: 1856,
+    moe_shared_expert_intermediate_size: 3712,
+  }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
   bert: {
     config: { num_hidden_layers: 2 },

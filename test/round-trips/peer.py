@@ -17,8 +17,8 @@ from safetensors.torch import load_file
 
 from inputs import VISION, base_tokenizer, load_whole, read_data, write_case
 
-TABLE = re.compile(r"\.(embed_tokens|wte|lm_head)\.")
-WHOLE_TABLE = re.compile(r"\.(embed_tokens|wte|lm_head)\.((token_adapter\.)?base_layer\.)?weight$")
+TABLE = re.compile(r"\.(embed_tokens|wte|model\.embeddings|lm_head)\.")
+WHOLE_TABLE = re.compile(r"\.(embed_tokens|wte|model\.embeddings|lm_head)\.((token_adapter\.)?base_layer\.)?weight$")
 
 # The vision tower of the latest case's input.
 input_vision = {}

@@ -12,10 +12,21 @@ interface Modules {
   embedding?: string;
   norms?: string[];
   hasExperts?: true;
+  /** The parameters of the experts. */
+  stacks?: string[];
   isMultimodal?: true;
 }
 
 const withExperts = { hasExperts: true, others: ['o_proj'] } satisfies Modules;
+
+const graniteHybrid = ['o_proj', 'in_proj', 'out_proj', 'input_linear', 'output_linear'];
+const nemotron = {
+  hasExperts: true,
+  stacks: ['experts.up_proj', 'experts.down_proj'],
+  others: ['o_proj', 'in_proj', 'up_proj', 'down_proj'],
+  embedding: 'embeddings',
+  norms: ['norm_f', 'norm'],
+} satisfies Modules;
 
 /** By their names in `tiny_models` of worker/models/hugging-face/testing/reference.py. */
 export const architectures = {
@@ -37,6 +48,10 @@ export const architectures = {
   gemma4_text: {},
   phi3: { attention: ['qkv_proj'], others: ['o_proj', 'gate_up_proj', 'down_proj'] },
   granitemoe: withExperts,
+  granitemoehybrid: { hasExperts: true, others: graniteHybrid },
+  'granitemoehybrid-dense': { others: graniteHybrid },
+  nemotron_h: nemotron,
+  'nemotron_h-latent': nemotron,
   qwen3_moe: withExperts,
   qwen3_5_moe_text: withExperts,
   glm4_moe: withExperts,
@@ -61,6 +76,7 @@ export function modulesOf(architecture: Architecture) {
     attention: ['q_proj', 'k_proj', 'v_proj'],
     output: 'o_proj',
     others: ['o_proj', 'gate_proj', 'up_proj', 'down_proj'],
+    stacks: ['experts.gate_up_proj', 'experts.down_proj'],
     embedding: 'embed_tokens',
     norms: ['norm', 'input_layernorm', 'post_attention_layernorm'],
   };
@@ -184,15 +200,20 @@ export function hasOneTable({ base, adapter, stages: [{ lora }] }: RoundTripCase
   return hasHead !== names.includes(modulesOf(base.architecture).embedding);
 }
 
+const isNemotron = (architecture: Architecture) => architecture.startsWith('nemotron_h');
+
 function randomBase(choice: Choice): Base {
   const dtype = choice.weighted({ float32: 3, bfloat16: 5, float16: 2 });
   const architecture = choice.of(Object.keys(architectures) as Architecture[]);
   // Published models of GPT-2 are tied.
   const untied = architecture === 'gpt2' ? 1 : 9;
+  const hiddenSize = choice.of([8, 10, 14]);
+  const head = choice.weighted({ untied, tied: 7, equalCopy: 1.5, differingCopy: 1.5, storedAlone: 1 });
   return {
     architecture,
-    hiddenSize: choice.of([8, 10, 14]),
-    head: choice.weighted({ untied, tied: 7, equalCopy: 1.5, differingCopy: 1.5, storedAlone: 1 }),
+    hiddenSize,
+    // transformers cannot tie the head of Nemotron-H.
+    head: isNemotron(architecture) ? 'untied' : head,
     dtype,
     configDtype: choice.chance(0.2) ? choice.of(['float32', 'bfloat16', 'float16', null] as const) : dtype,
     isSharded: choice.chance(0.3),
@@ -230,11 +251,13 @@ function randomAdapter(choice: Choice, base: Base): Adapter {
 }
 
 function randomLinearSettings(choice: Choice, { architecture }: Base): PeftSettings {
-  const { attention, output, others, hasExperts, isMultimodal } = modulesOf(architecture);
+  const { attention, output, others, hasExperts, stacks, isMultimodal } = modulesOf(architecture);
   const names = [...someOf(choice, attention), ...others.filter(() => choice.chance(0.5))];
   const pattern = `${isMultimodal ? '.*language_model' : ''}.*\\.(${names.join('|')})`;
+  // PEFT refuses its own all-linear for Nemotron-H, because that includes out_proj.
+  const allLinear = isNemotron(architecture) ? 0 : 2;
   // PEFT cannot adapt the clipped linear modules of Gemma 4's vision tower, which the plain names match.
-  const targets = choice.weighted({ names: architecture === 'gemma4' ? 0 : 7, allLinear: 2, pattern: 1 });
+  const targets = choice.weighted({ names: architecture === 'gemma4' ? 0 : 7, allLinear, pattern: 1 });
   const settings: PeftSettings = {
     r: choice.of([1, 2, 3, 5]),
     lora_alpha: choice.of([1, 3, 4]),
@@ -249,8 +272,7 @@ function randomLinearSettings(choice: Choice, { architecture }: Base): PeftSetti
   if (choice.chance(0.2)) settings.use_rslora = true;
   if (targets === 'names' && choice.chance(0.12)) settings.layers_to_transform = [1];
   if (choice.chance(0.1)) settings.exclude_modules = [choice.of(others)];
-  if (hasExperts && targets === 'names' && choice.chance(0.6))
-    settings.target_parameters = someOf(choice, ['experts.gate_up_proj', 'experts.down_proj']);
+  if (hasExperts && targets === 'names' && choice.chance(0.6)) settings.target_parameters = someOf(choice, stacks);
   if (choice.chance(0.005)) settings.use_dora = true;
   return settings;
 }

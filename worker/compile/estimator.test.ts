@@ -33,6 +33,10 @@ describe('the estimate of a deep model @integration', function () {
       { model_type: 'gemma3_text', num_hidden_layers: 21, sliding_window: 512, sliding_window_pattern: 2 },
       { lora: { rank: 8 } },
     ],
+    'a Nemotron-H, whose last layers leave the period @long': [
+      { model_type: 'nemotron_h', hybrid_override_pattern: `${'M*E'.repeat(10)}M-`, hidden_size: 2688 },
+      {},
+    ],
   } as const;
   for (const [name, [config, options]] of Object.entries(models)) {
     it(`is that of the whole plan, for ${name}`, async () => {

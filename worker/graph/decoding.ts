@@ -37,10 +37,8 @@ const cachingLayers = new Set([
   ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
     ' ',
   ),
-  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead Split LatentAttention'.split(
-    ' ',
-  ),
-  ...'PositionEmbedding CausalAttention GatedDeltaRule'.split(' '),
+  ...'LoraDense LoraEmbedding TiedOutputHead TrainableTokensEmbedding TrainableTokensHead Split'.split(' '),
+  ...'PositionEmbedding CausalAttention LatentAttention GatedDeltaRule Mamba2'.split(' '),
 ]);
 
 /** Whether a model gives the same logits for chunks with a cache as for whole sequences. Custom layers may not. */

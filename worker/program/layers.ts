@@ -6,6 +6,7 @@ import type { CausalAttentionOptions } from '../engine/tfjs/layers/causal-attent
 import type { LayerOptions } from '../engine/tfjs/layers/configured-layer.ts';
 import type { GatedDeltaRuleOptions } from '../engine/tfjs/layers/gated-delta-rule.ts';
 import type { LoraDenseOptions, LoraEmbeddingOptions } from '../engine/tfjs/layers/lora.ts';
+import type { Mamba2Options } from '../engine/tfjs/layers/mamba2.ts';
 import type { MultiHeadAttentionOptions } from '../engine/tfjs/layers/multi-head-attention.ts';
 import type { PositionEmbeddingOptions } from '../engine/tfjs/layers/position-embedding.ts';
 import type * as registered from '../engine/tfjs/layers/register.ts';
@@ -25,6 +26,7 @@ export type {
   LayerOptions,
   LoraDenseOptions,
   LoraEmbeddingOptions,
+  Mamba2Options,
   MultiHeadAttentionOptions,
   PositionEmbeddingOptions,
   RmsNormalizationOptions,
@@ -143,12 +145,14 @@ export function split(settings: SplitOptions): Layer {
 }
 
 /**
- * A sparse mixture of experts (Shazeer et al., 2017). A router chooses `topK` gated MLPs for each token of `x`,
+ * A sparse mixture of experts (Shazeer et al., 2017). A router chooses `topK` MLPs for each token of `x`,
  * `[batchSize, length, features]`, and the output is their weighted sum. Apply it to `x`, or to `[x, routerInput]`.
  *
  * - No token is dropped, so a token's result does not depend on the others. The router computes in float32.
  * - The weights have the order of transformers: `router` is `[numExperts, features]`, `gate_up_kernel` is
- *   `[numExperts, 2 × units, features]`, and `down_kernel` is `[numExperts, features, units]`.
+ *   `[numExperts, 2 × units, features]`, and `down_kernel` is `[numExperts, features, units]`. Unless the experts
+ *   are `gated`, `up_kernel`, `[numExperts, units, features]`, takes the place of `gate_up_kernel`.
+ * - `routerInput` may have another number of features, which `router` then has too.
  * - Validation reports `expertImbalance`: the tokens of a layer's busiest expert divided by the mean, averaged over the
  *   layers. It and the load-balancing loss count the tokens of each sample up to its last label.
  * @throws TypeError if an option or the shape of an input is invalid
@@ -165,7 +169,8 @@ export function routedExperts(settings: RoutedExpertsOptions): Layer {
     numExperts: integer(1),
     topK: atMost(groupSize * groups.topK, 'the number of experts to choose from'),
     units: integer(1),
-    activation: z.enum(['swish', 'gelu', 'gelu_new', 'relu', 'tanh']).optional(),
+    activation: z.enum(['swish', 'gelu', 'gelu_new', 'relu', 'relu2', 'tanh']).optional(),
+    gated: flag,
     scoring: z.enum(['softmax', 'sigmoid']).optional(),
     normalize: flag,
     scale: positive.optional(),
@@ -214,6 +219,36 @@ export function gatedDeltaRule(settings: GatedDeltaRuleOptions): Layer {
 }
 
 /**
+ * The state space model of Mamba-2 (Dao and Gu, 2024), without its projections and its normalization. Apply it to
+ * `projected`, or for packed documents to `[projected, positions]`. The output is `[batchSize, length, numHeads ×
+ * headDim]`.
+ *
+ * - `projected` is `[batchSize, length, features]`. It has z and x with `numHeads × headDim` features each, then B and
+ *   C with `numGroups × stateSize` each, and then dt with `numHeads`. x, B and C go through a causal depthwise
+ *   convolution with `conv_kernel` and `conv_bias`, and through SiLU.
+ * - A head's time step is Δ = softplus(dt + `dt_bias`). Its state becomes S ← exp(−exp(`a_log`) · Δ) · S + Δ · x Bᵀ,
+ *   and its output is (S C + `d` · x) · SiLU(z).
+ * - Where `positions`, int32 `[batchSize, length]`, restarts at 0, so do the state and the convolution.
+ * @throws TypeError if an option or the shape of an input is invalid
+ * @example
+ * const stateSpaceModel = mamba2({ numHeads: 64, headDim: 64, stateSize: 128, numGroups: 8 });
+ */
+export function mamba2(settings: Mamba2Options): Layer {
+  const dividesHeads = (groups: unknown) => settings.numHeads % Number(groups) === 0;
+  return create('mamba2', settings, {
+    numHeads: integer(1),
+    headDim: integer(1),
+    stateSize: integer(1),
+    numGroups: integer(1).refine(dividesHeads, mustBe('a divisor of numHeads')).optional(),
+    kernelSize: integer(1).optional(),
+    useBias: flag,
+    minTimeStep: z.number(mustBe('at least 0')).min(0).optional(),
+    maxTimeStep: positive.optional(),
+    kernelInitializer: initializer,
+  });
+}
+
+/**
  * Computes SiLU(a) · b, where a and b are the halves of the last axis (Shazeer, 2020).
  * @throws TypeError if an option or the shape of the input is invalid
  * @example
@@ -254,7 +289,7 @@ export function loraEmbedding(settings: LoraEmbeddingOptions): Layer {
  * const norm = rmsNormalization({ epsilon: 1e-5 });
  */
 export function rmsNormalization(settings: RmsNormalizationOptions = {}): Layer {
-  return create('rmsNormalization', settings, { ...rmsNorm, useScale: flag });
+  return create('rmsNormalization', settings, { ...rmsNorm, useScale: flag, numGroups: integer(1).optional() });
 }
 
 /**
@@ -342,7 +377,7 @@ const causal = {
 };
 const loraSize = { rank: integer(1), alpha: positive.optional() };
 const lora = { ...loraSize, dropout };
-const expertsTarget = z.enum(['gate_up', 'down', 'router']);
+const expertsTarget = z.enum(['gate_up', 'up', 'down', 'router']);
 const initializer = matching(
   (value) => isObject(value) && 'apply' in value,
   mustBe('an initializer such as tf.initializers.heNormal({})'),

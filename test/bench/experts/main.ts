@@ -48,7 +48,12 @@ function onOneCore(program: string, ...args: string[]): StepResult[] {
 }
 
 /** Both sides train the weights that transformers saves, so their routing is the same. */
-function compareSteps(given: Omit<StepCase, 'model'>, python: string, implementations: string): StepResult[] {
+export function compareSteps(
+  given: Omit<StepCase, 'model'>,
+  config: object,
+  python: string,
+  implementations: string,
+): StepResult[] {
   const model = mkdtempSync(join(tmpdir(), 'hayate-experts-'));
   try {
     const stepCase = JSON.stringify({ ...given, model });
@@ -71,7 +76,12 @@ export async function run(argv: string[]): Promise<void> {
     });
     const batchSize = integerOption('batch', values.batch, 1, 64);
     const steps = integerOption('steps', values.steps, 1, 100);
-    const measured = compareSteps({ batches, batchSize, length: 512, steps }, values.python, values.implementations);
+    const measured = compareSteps(
+      { batches, batchSize, length: 512, steps },
+      config,
+      values.python,
+      values.implementations,
+    );
     for (const [routing, sides] of Map.groupBy(measured, (result) => result.routing)) {
       const fastest = Math.min(...sides.slice(0, -1).map(({ cpuSeconds }) => cpuSeconds));
       console.log(`${routing} routing: the busiest expert has ${sides[0]!.imbalance!.toFixed(1)} times the mean`);

@@ -34,7 +34,8 @@ def measure(case, implementation):
         first_loss, *_ = [step(ids) for _ in range(case["steps"])]
         seconds = (time.process_time() - start) / case["steps"]
         result = {"side": f"transformers, {implementation}", "routing": batch["routing"]}
-        yield result | {"cpuSeconds": seconds, "firstLoss": first_loss} | ({} if compiles else {"imbalance": imbalance(model, ids)})
+        reports_routing = not compiles and batch["routing"] != "none"
+        yield result | {"cpuSeconds": seconds, "firstLoss": first_loss} | ({"imbalance": imbalance(model, ids)} if reports_routing else {})
 
 
 @torch.no_grad()

@@ -76,6 +76,7 @@ def evaluate(name, chats):
     """An answer is what its turn adds to the prompt, with the line break after the token that ends it."""
     model, tokenizer = load(name)
     losses, counts = [], 0
+    has_experts = getattr(model.config, "num_local_experts", 0) > 0
     # Granite's system prompt has the date, which Hayate fixes.
     fixed_date = lambda call: repr(datetime.date(2024, 7, 26).strftime(call[1]))
     tokenizer.chat_template = re.sub(r"strftime_now\('(.*?)'\)", fixed_date, tokenizer.chat_template)
@@ -85,11 +86,13 @@ def evaluate(name, chats):
         ids = encode(len(chat))
         spans = [range(len(encode(at, add_generation_prompt=True)), len(encode(at + 1))) for at in answers]
         trained = [at for span in spans for at in span]
-        output = model(torch.tensor([ids[: trained[-1]]]), output_router_logits=True)
+        output = model(torch.tensor([ids[: trained[-1]]]), output_router_logits=has_experts)
         losses += [-output.logits[0, at - 1].log_softmax(-1)[ids[at]].item() for at in trained]
-        chosen = torch.stack(output.router_logits).topk(model.config.num_experts_per_tok).indices
-        counts += torch.nn.functional.one_hot(chosen, model.config.num_local_experts).sum((1, 2)).float()
-    return {"loss": sum(losses) / len(losses), "imbalance": (counts.amax(1) / counts.mean(1)).mean().item()}
+        if has_experts:
+            chosen = torch.stack(output.router_logits).topk(model.config.num_experts_per_tok).indices
+            counts += torch.nn.functional.one_hot(chosen, model.config.num_local_experts).sum((1, 2)).float()
+    imbalance = (counts.amax(1) / counts.mean(1)).mean().item() if has_experts else None
+    return {"loss": sum(losses) / len(losses), "imbalance": imbalance}
 
 
 def generate(folder, prompts):

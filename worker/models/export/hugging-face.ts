@@ -112,11 +112,13 @@ interface ResolvedOptions extends HuggingFaceOptions {
 
 /** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
 const floatSetting =
-  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^(initializer_\w+|residual_weight|routed_scaling_factor)$/;
+  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|routed_scaling_factor)$/;
 
 function jsonFile(name: string, value: unknown): ModelFile {
-  const asFloat = (line: string, key: string) => (floatSetting.test(key) ? `${line}.0` : line);
-  const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": -?\d+(?=,?$)/gm, asFloat);
+  const withFloats = (setting: string, key: string) =>
+    floatSetting.test(key) ? setting.replaceAll(/ -?\d+(?=,?$)/gm, '$&.0') : setting;
+  // A setting is the rest of its line, or the numbers with which a list begins.
+  const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": (\[[^\]{"]*|.*)/gm, withFloats);
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 

@@ -45,7 +45,7 @@ export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined
   for (const { name, shape } of tensors) {
     const { parameter, part } = parseAdapterKey(name);
     const isHead = parameter === 'lm_head.weight';
-    const isEmbedding = /(^|\.)(embed_tokens|wte|word_embeddings)\.weight$/.test(parameter);
+    const isEmbedding = /(^|\.)(embed_tokens|wte|(word_)?embeddings)\.weight$/.test(parameter);
     if ((isHead || isEmbedding) && part === 'original') return shape[0];
     if (isHead && part === 'B') return shape[0];
     if (isEmbedding && part === 'A') return shape[1];

@@ -13,9 +13,11 @@ import './architectures/glm-moe.ts';
 import './architectures/glm-moe-lite.ts';
 import './architectures/gpt2.ts';
 import './architectures/granite.ts';
+import './architectures/granite-hybrid.ts';
 import './architectures/granite-moe.ts';
 import './architectures/llama.ts';
 import './architectures/muse-glimmer.ts';
+import './architectures/nemotron-h.ts';
 import './architectures/qwen.ts';
 import './architectures/qwen-moe.ts';
 import './architectures/qwen-next.ts';
@@ -96,9 +98,13 @@ export function quantizedError(name: string): ProgramError {
   return modelError(name, `the checkpoint is quantized, and such weights cannot be trained; ${advice}`);
 }
 
+/** transformers 4 writes a bare `Infinity`, which is not JSON. At the end of a line, it cannot be within a string. */
+const bareInfinity = /-?Infinity(?=\]?,?\r?\n)/g;
+
+/** An infinite number becomes `{ __float__: 'Infinity' }`, as transformers 5 writes it. */
 export function parseJson(model: string, file: string, content: Buffer): Json {
   try {
-    const json = parseBoundedJson(content.toString('utf8'));
+    const json = parseBoundedJson(content.toString('utf8').replaceAll(bareInfinity, '{"__float__":"$&"}'));
     if (isObject(json)) return json;
     throw new Error('expected an object');
   } catch (error) {

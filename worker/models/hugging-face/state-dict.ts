@@ -25,7 +25,7 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 }
 
 /** Whether a weight is `[experts, outputs, inputs]`. */
-export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|down)_kernel$/.test(name);
+export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|up|down)_kernel$/.test(name);
 
 /** Whether a weight is `[experts, features]`. */
 export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
@@ -87,10 +87,14 @@ export class StateDict {
     for (const tensor of this.copied) table.assign(tensor, 'copied');
   }
 
-  /** The keys of a base model, such as GPT2Model, lack the first component. Qwen3.5's text model may have one more. */
+  /**
+   * The keys of a base model, such as GPT2Model, lack the first component. Qwen3.5's text model may have one more, and
+   * transformers 5 may save Nemotron-H's `backbone` as `model`.
+   */
   find(key: string): FileTensor | undefined {
     const withoutPrefix = key.slice(key.indexOf('.') + 1);
     const inMultimodalModel = key.replace(/^model\b/, textBackbone);
-    return this.#byKey.get(key) ?? this.#byKey.get(withoutPrefix) ?? this.#byKey.get(inMultimodalModel);
+    const spellings = [key, withoutPrefix, inMultimodalModel, key.replace(/^backbone\b/, 'model')];
+    return this.#byKey.get(spellings.find((each) => this.#byKey.has(each)) ?? key);
   }
 }

@@ -1,11 +1,12 @@
 // Entry point of `hayate/layers`. This folder imports only TensorFlow.js, so that browser bundles can include it.
-import { serialization } from '@tensorflow/tfjs-core';
+import { mul, relu, serialization, type Tensor } from '@tensorflow/tfjs-core';
 import { CausalAttention } from './causal-attention.ts';
 import { ClassToken, ClassTokenPooling } from './class-token.ts';
 import { GatedDeltaRule } from './gated-delta-rule.ts';
 import { trackKerasMasks } from './keras-masks.ts';
 import { LatentAttention } from './latent-attention.ts';
 import { LoraDense, LoraEmbedding } from './lora.ts';
+import { Mamba2 } from './mamba2.ts';
 import { MultiHeadAttention } from './multi-head-attention.ts';
 import { PositionEmbedding } from './position-embedding.ts';
 import { RmsNormalization } from './rms-normalization.ts';
@@ -24,6 +25,7 @@ export const layerClasses = {
   latentAttention: LatentAttention,
   loraDense: LoraDense,
   loraEmbedding: LoraEmbedding,
+  mamba2: Mamba2,
   multiHeadAttention: MultiHeadAttention,
   positionEmbedding: PositionEmbedding,
   rmsNormalization: RmsNormalization,
@@ -36,8 +38,23 @@ export const layerClasses = {
   trainableTokensHead: TrainableTokensHead,
 };
 
-for (const layerClass of Object.values(layerClasses))
-  serialization.registerClass<serialization.Serializable>(layerClass);
+/** The activation `relu2`, which is max(x, 0)² (So et al., 2021). TensorFlow.js finds activations by their name. */
+class SquaredRelu extends serialization.Serializable {
+  static readonly className = 'relu2';
+
+  apply(x: Tensor): Tensor {
+    const positive = relu(x);
+    // Mixed precision would store the result of `square` in float32.
+    return mul(positive, positive);
+  }
+
+  getConfig(): serialization.ConfigDict {
+    return {};
+  }
+}
+
+for (const serializable of [...Object.values(layerClasses), SquaredRelu])
+  serialization.registerClass<serialization.Serializable>(serializable);
 trackKerasMasks();
 
 // TensorFlow.js converts the name of GPT-2's activation to camel case when it loads a model, and then cannot find it.

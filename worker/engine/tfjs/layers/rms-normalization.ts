@@ -9,6 +9,8 @@ export interface RmsNormalizationOptions extends LayerOptions {
   zeroCentered?: boolean;
   /** Whether there is a gamma. Default: true. */
   useScale?: boolean;
+  /** Splits the features into this many equal groups, each with its own mean square. Default: 1. */
+  numGroups?: number;
 }
 
 export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
@@ -19,6 +21,9 @@ export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
     const features = shape.at(-1);
     if (typeof features !== 'number')
       throw new TypeError(`${this.name} needs one input of [batchSize, …, features], not ${JSON.stringify(shape)}`);
+    const { numGroups = 1 } = this.options;
+    if (features % numGroups !== 0)
+      throw new TypeError(`${this.name} cannot split ${features} features into ${numGroups} equal groups`);
     this.normalize = createRmsNorm(this.options, (initializer) => this.createWeight('gamma', [features], initializer));
     this.built = true;
   }
@@ -32,12 +37,16 @@ export type Normalization = (x: tf.Tensor) => tf.Tensor;
 
 /** Normalizes the last axis. */
 export function createRmsNorm(
-  { epsilon = 1e-6, zeroCentered = false, useScale = true }: RmsNormalizationOptions,
+  { epsilon = 1e-6, zeroCentered = false, useScale = true, numGroups = 1 }: RmsNormalizationOptions,
   createGamma: (initializer: Initializer) => LayerVariable,
 ): Normalization {
-  if (!useScale) return (x) => normalize(x, epsilon);
+  const normalized: Normalization = (x) => {
+    if (numGroups === 1) return normalize(x, epsilon);
+    return tf.reshape(normalize(tf.reshape(x, [...x.shape.slice(0, -1), numGroups, -1]), epsilon), x.shape);
+  };
+  if (!useScale) return normalized;
   const gamma = createGamma(zeroCentered ? initializers.zeros() : initializers.ones());
-  return (x) => tf.mul(normalize(x, epsilon), zeroCentered ? tf.add(gamma.read(), 1) : gamma.read());
+  return (x) => tf.mul(normalized(x), zeroCentered ? tf.add(gamma.read(), 1) : gamma.read());
 }
 
 /** y = r · x and dx = r · (dy − y · mean(dy · y)), with r = 1 / √(mean(x²) + ε). */

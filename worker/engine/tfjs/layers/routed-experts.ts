@@ -22,7 +22,7 @@ export interface RoutingOptions {
   groups?: { count: number; topK: number } | undefined;
 }
 
-export type ExpertProjection = 'gate_up' | 'down';
+export type ExpertProjection = 'gate_up' | 'up' | 'down';
 type LoraTarget = ExpertProjection | 'router';
 type LoraSize = { rank: number; alpha?: number | undefined };
 
@@ -33,8 +33,10 @@ export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   topK: number;
   /** The hidden features of each expert. */
   units: number;
-  /** Of the gate, by its name in `tf.layers`. Default: `swish`. */
-  activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'tanh';
+  /** By its name in `tf.layers`, or `relu2` for the square of ReLU. Default: `swish`. */
+  activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'relu2' | 'tanh';
+  /** Whether an expert computes down(activation(gate) · up), or else down(activation(up)). Default: true. */
+  gated?: boolean;
   /** The factor of the load-balancing loss, like `router_aux_loss_coef` of transformers. Default: 0. */
   loadBalancingWeight?: number;
   /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
@@ -79,40 +81,48 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   private logits!: (rows: tf.Tensor) => tf.Tensor;
   private selectionBias: LayerVariable | undefined;
   private expertScale: LayerVariable | undefined;
-  private gateUp!: Projection;
+  private up!: Projection;
   private down!: Projection;
 
   override build(shapes: Shape | Shape[]): void {
     const { numExperts, units, activation = 'swish', useSelectionBias, useExpertScale, lora } = this.options;
+    const { gated = true } = this.options;
     const features = this.computeOutputShape(shapes).at(-1) as number;
+    const routerFeatures = shapes.flat().at(-1) as number;
     const trainable = lora === undefined;
-    const activationLayer = layers.activation({ name: 'unbuilt', activation });
+    const activationLayer = layers.activation({ name: 'unbuilt', activation: activation as never });
     this.activation = (activationLayer as unknown as { activation: Activation }).activation;
-    const router = this.createWeight('router', [numExperts, features], this.initializer, { trainable });
+    const router = this.createWeight('router', [numExperts, routerFeatures], this.initializer, { trainable });
     if (useSelectionBias)
       this.selectionBias = this.createWeight('selection_bias', [numExperts], undefined, { trainable: false });
     if (useExpertScale)
       this.expertScale = this.createWeight('expert_scale', [numExperts], initializers.ones(), { trainable });
-    this.logits = this.routerLogits(router, features);
-    this.gateUp = this.projection('gate_up', features, 2 * units);
+    this.logits = this.routerLogits(router, routerFeatures);
+    this.up = gated ? this.projection('gate_up', features, 2 * units) : this.projection('up', features, units);
     this.down = this.projection('down', units, features);
     this.built = true;
   }
 
   override computeOutputShape(shapes: Shape | Shape[]): Shape {
     const [x, ...others] = (Array.isArray(shapes[0]) ? shapes : [shapes]) as [Shape, ...Shape[]];
-    if (others.length > 1 || others.some((shape) => shape.join() !== x.join()))
-      throw new TypeError(`${this.name} takes x or [x, routerInput] of one shape, not ${JSON.stringify(shapes)}`);
+    if (others.length > 1 || others.some((shape) => shape.slice(0, -1).join() !== x.slice(0, -1).join()))
+      throw new TypeError(`${this.name} takes x or [x, routerInput] of one length, not ${JSON.stringify(shapes)}`);
     return this.sequenceShape(x);
   }
 
   protected forward([x, routerInput = x]: [tf.Tensor, ...tf.Tensor[]]): tf.Tensor {
-    const rowsOf = (tensor: tf.Tensor) => tf.reshape(tensor, [-1, x.shape.at(-1) as number]);
+    const rowsOf = (tensor: tf.Tensor) => tf.reshape(tensor, [-1, tensor.shape.at(-1) as number]);
     const { experts, weights } = this.route(rowsOf(routerInput));
-    const [gate, up] = tf.split(this.gateUp(rowsOf(x), experts), 2, 2) as [tf.Tensor, tf.Tensor];
+    const activated = this.activate(this.up(rowsOf(x), experts));
     // The weights multiply the input of the last projection, so the backward pass needs no output of a single expert.
-    const hidden = tf.mul(tf.mul(this.activation.apply(gate), up), tf.expandDims(weights, 2));
+    const hidden = tf.mul(activated, tf.expandDims(weights, 2));
     return tf.reshape(this.down(hidden, experts), x.shape);
+  }
+
+  private activate(projected: tf.Tensor): tf.Tensor {
+    if (this.options.gated === false) return this.activation.apply(projected);
+    const [gate, up] = tf.split(projected, 2, 2) as [tf.Tensor, tf.Tensor];
+    return tf.mul(this.activation.apply(gate), up);
   }
 
   /** Returns the experts of each row and their weights, both `[tokens, topK]`. */

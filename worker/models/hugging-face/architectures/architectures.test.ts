@@ -17,10 +17,14 @@ import {
   relativeError,
 } from '../testing/fine-tune.ts';
 
-const hasExperts = (name: string) => /moe|mixtral|qwen3_next/.test(name);
+const hasExperts = (name: string) => /moe|mixtral|qwen3_next|nemotron/.test(name);
 
 /** Of the models that do not have two. */
 const attentionLayers: Readonly<Record<string, number>> = {
+  granitemoehybrid: 1,
+  'granitemoehybrid-dense': 1,
+  nemotron_h: 1,
+  'nemotron_h-latent': 1,
   resnet: 0,
   'resnet-basic': 0,
   qwen3_5: 1,

@@ -49,10 +49,12 @@ export interface DecoderOptions {
   norm?: (name: string) => Module;
   /** A layer's first residual branch. Default: {@link selfAttention}, named `self_attn`. */
   attention?: (path: string, layer: number) => Module;
-  /** Its second branch. Default: {@link gatedMlp}, named `mlp`. */
-  mlp?: (path: string, layer: number) => Module;
+  /** Its second branch. Default: {@link gatedMlp}, named `mlp`. With null, each layer has only the first. */
+  mlp?: ((path: string, layer: number) => Module) | null;
   /** The names of the normalizations before and after each branch. Default: those of Llama, which has none after. */
   normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
+  /** The names of the embedding and of the last normalization. Default: `embed_tokens` and `norm`. */
+  outerNames?: Record<'embedding' | 'norm', string>;
   /** Follows a layer's branches. `start` has the model's input and its embeddings. Default: nothing. */
   afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
   /** Follows the output head. Default: nothing. */
@@ -79,12 +81,13 @@ export function decoder(
     attention = (path) => selfAttention(nn, config, `${path}.self_attn`),
     mlp = (path) => gatedMlp(nn, config, `${path}.mlp`),
     normNames = { attention: ['input_layernorm'], mlp: ['post_attention_layernorm'] },
+    outerNames = { embedding: 'embed_tokens', norm: 'norm' },
     afterLayer,
     afterHead = [],
   } = options;
   const shape = [task.sequenceLength(config.max_position_embeddings)];
   const inputs = nn.tf.input({ name: 'input_ids', shape, dtype: 'int32' });
-  const embedding = nn.embedding(`${task.backbone}.embed_tokens`, config.vocab_size, config.hidden_size);
+  const embedding = nn.embedding(`${task.backbone}.${outerNames.embedding}`, config.vocab_size, config.hidden_size);
 
   const embeddings = applyLayers(inputs, embedding, ...afterEmbedding);
   let x = embeddings;
@@ -94,13 +97,13 @@ export function decoder(
     const residual = (branch: Module, [before, after]: (string | undefined)[]) =>
       nn.residual(x, ...norms(before), branch, ...norms(after));
     x = residual(attention(path, layer), normNames.attention);
-    x = residual(mlp(path, layer), normNames.mlp);
+    if (mlp) x = residual(mlp(path, layer), normNames.mlp);
     if (afterLayer) x = applyLayers(x, afterLayer(path, layer, { tokenIds: inputs, embeddings }));
   }
   const head = config.tie_word_embeddings
     ? nn.tiedHead('lm_head', embedding)
     : nn.linear('lm_head', config.vocab_size, { useBias: false });
-  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.norm`), head, ...afterHead) };
+  return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.${outerNames.norm}`), head, ...afterHead) };
 }
 
 /** How an attention differs from Llama's. */

@@ -14,7 +14,8 @@ export const loadBalancingConfig = {
 };
 
 /** The sizes of a mixture of experts, and how it differs from that of Qwen3. */
-export interface MixtureOfExpertsOptions extends Omit<ExpertsOptions, 'router' | 'activation' | 'loadBalancingWeight'> {
+export interface MixtureOfExpertsOptions
+  extends Omit<ExpertsOptions, 'router' | 'activation' | 'gated' | 'loadBalancingWeight'> {
   /** The name of the router's module within the block. Default: `gate`. */
   router?: string;
   /**

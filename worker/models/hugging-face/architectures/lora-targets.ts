@@ -20,8 +20,11 @@ export const loraConfig = z.strictObject({
 });
 export type LoraConfig = z.input<typeof loraConfig>;
 
-/** An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` has no adapter. */
-export type ModuleKind = 'linear' | 'attention' | 'embedding' | 'experts' | 'other';
+/**
+ * An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` has no adapter. PEFT
+ * refuses an adapter for a linear module that is `unadaptable`, so `all-linear` leaves that module out.
+ */
+export type ModuleKind = 'linear' | 'unadaptable' | 'attention' | 'embedding' | 'experts' | 'other';
 
 /** An update is scaled by `alpha / rank`. */
 export interface LoraSize {
@@ -42,7 +45,8 @@ export const isWithin = (module: string, suffixes: readonly string[]) =>
 
 function isTarget(module: string, kind: ModuleKind, target: string): boolean {
   if (kind === 'other') return false;
-  return target === 'all-linear' ? kind !== 'embedding' && module !== 'lm_head' : endsWith(module, target);
+  if (target !== 'all-linear') return endsWith(module, target);
+  return kind !== 'embedding' && kind !== 'unadaptable' && module !== 'lm_head';
 }
 
 const isSameSet = (a: readonly string[], b: string | readonly string[] | undefined) =>
@@ -101,6 +105,7 @@ export class LoraTargets {
   tiesHead = false;
   readonly #adapter: InitialAdapter | undefined;
   readonly #targets: readonly string[];
+  readonly #hasDefaultTargets: boolean;
   readonly #stacks = new Map<string, boolean>();
   /** Those that are adapted, as a module or as a parameter. */
   readonly #routers = { modules: [] as string[], parameters: [] as string[] };
@@ -113,6 +118,7 @@ export class LoraTargets {
     const isInitial = 'targetParameters' in config;
     this.#adapter = isInitial ? { ...config, targetModules: config.targetModules ?? [...defaultTargets] } : undefined;
     this.#targets = [targetModules].flat();
+    this.#hasDefaultTargets = config.targetModules === undefined;
     this.options = { ...(isInitial ? sizeIn(config) : { rank, alpha }), dropout };
     this.#modulesToSave = modulesToSave;
   }
@@ -126,6 +132,8 @@ export class LoraTargets {
   select(module: string, kind: ModuleKind): Treatment {
     const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
     const isAdapted = this.#isTarget(module, kind);
+    if (isAdapted && kind === 'unadaptable')
+      this.refuse(`PEFT refuses an adapter for ${module.replace(/^.*\./, '')} in this model; do not target it`);
     const unsaved = isAdapted ? 'adapted' : 'frozen';
     const treatment = isSaved ? 'saved' : unsaved;
     this.#modules.set(module, { kind, treatment });
@@ -279,9 +287,13 @@ export class LoraTargets {
       return [...new Set(modules.map(([module]) => module.replace(/^.*\.\d+\./, '')))].join(', ');
     };
     if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
+    const isMatched = (target: string) =>
+      [...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target));
+    // The defaults of a hybrid architecture name all its kinds of layers, which not every model has.
+    const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
     return [
-      ...this.#targets
-        .filter((target) => ![...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target)))
+      ...required
+        .filter((target) => !isMatched(target))
         .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
       ...this.#modulesToSave
         .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))

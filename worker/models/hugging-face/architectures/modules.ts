@@ -12,7 +12,9 @@ import {
   latentAttention,
   loraDense,
   loraEmbedding,
+  type Mamba2Options,
   type MultiHeadAttentionOptions,
+  mamba2,
   multiHeadAttention,
   positionEmbedding,
   type RmsNormalizationOptions,
@@ -34,6 +36,7 @@ const activations = {
   gelu_new: 'gelu_new',
   gelu_pytorch_tanh: 'gelu_new',
   relu: 'relu',
+  relu2: 'relu2',
   silu: 'swish',
   swish: 'swish',
   tanh: 'tanh',
@@ -63,12 +66,12 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
 /** Options of the experts of a layer. */
 export interface ExpertsOptions
   extends RoutingOptions,
-    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'loadBalancingWeight'> {
+    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight'> {
   /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
   router: string;
   /** The router's matrix within that module. Default: `weight`. */
   routerKey?: string;
-  /** Of the experts' gates, by its name in config.json. */
+  /** Of the experts, by its name in config.json. */
   activation: Activation;
 }
 
@@ -112,9 +115,13 @@ export class Modules {
     this.#initializer = tf.initializers.randomNormal({ stddev: options.initializerRange });
   }
 
-  /** `nn.Linear`. */
-  linear(name: string, units: number, { useBias = true, isConv1D = false }: LinearOptions = {}): Layer {
-    const { treatment, trainable, role } = this.#select(name, 'linear');
+  /**
+   * `nn.Linear`.
+   * @param options `isAdaptable` is false if PEFT refuses a LoRA adapter for the module
+   */
+  linear(name: string, units: number, options: LinearOptions & { isAdaptable?: boolean } = {}): Layer {
+    const { useBias = true, isConv1D = false, isAdaptable = true } = options;
+    const { treatment, trainable, role } = this.#select(name, isAdaptable ? 'linear' : 'unadaptable');
     this.#map(name, { kernel: 'weight' }, isConv1D ? 'same' : 'transposed', role);
     if (useBias) this.#map(name, { bias: 'bias' }, 'same', role);
     const dense = { name, units, useBias, kernelInitializer: this.#initializer };
@@ -202,6 +209,16 @@ export class Modules {
     return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
   }
 
+  /** {@link mamba2}, with the weights `conv1d`, `A_log`, `dt_bias` and `D` of `name`. Keeps packed documents apart. */
+  mamba2(name: string, options: Mamba2Options): Module {
+    this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
+    if (options.useBias !== false) this.#map(name, { conv_bias: 'conv1d.bias' });
+    this.#map(name, { a_log: 'A_log', dt_bias: 'dt_bias', d: 'D' });
+    const layer = mamba2({ ...options, name, kernelInitializer: this.#initializer, trainable: this.#trainable });
+    const { positions } = this.#options;
+    return positions === undefined ? layer : (x) => applyLayers([x, positions], layer);
+  }
+
   /** Applies {@link causalAttention} to `[q, k, v]`, and keeps packed documents apart. */
   causalAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
     return this.#attend(causalAttention, inputs, { ...options, name });
@@ -212,7 +229,7 @@ export class Modules {
     return this.#attend(latentAttention, inputs, { ...options, name });
   }
 
-  /** {@link routedExperts}, with the parameters `gate_up_proj` and `down_proj` of `name`. */
+  /** {@link routedExperts}, with the parameters `gate_up_proj` or `up_proj`, and `down_proj` of `name`. */
   experts(name: string, { router, routerKey = 'weight', activation, ...options }: ExpertsOptions): Layer {
     const {
       lora,
@@ -241,7 +258,7 @@ export class Modules {
     const adaptedRouter = (lora ?? mergedLora)?.selectRouter(routerParameter);
     if (lora && adaptedRouter) mapAdapter('router', adaptedRouter, routerParameter.replace(/\.\w+$/, ''));
 
-    const projections = ['gate_up', 'down'] as const;
+    const projections = [options.gated === false ? 'up' : 'gate_up', 'down'] as const;
     const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
     for (const projection of projections) {
       // PEFT wraps the module once for each parameter, so the first adapter ends up within the second.
@@ -346,7 +363,7 @@ export class Modules {
 
   /** `ACT2FN` of transformers. */
   activation(name: Activation): Layer {
-    return this.tf.layers.activation({ activation: activations[name] });
+    return this.tf.layers.activation({ activation: activations[name] as never });
   }
 
   /** `nn.Dropout`. */

@@ -48,7 +48,7 @@ def load(name, **options):
 
 
 def forward(model, case):
-    """Runs each packed document alone, because transformers carries the delta rule's state across them on CPUs."""
+    """Runs each packed document alone, because transformers carries a recurrent state across them on CPUs."""
     length = case.get("length", 8)
     inputs, _ = batch_of(model.config, length)
     if not case.get("packed"):
@@ -86,7 +86,8 @@ def fine_tune(case):
         if "targetParameters" in case:
             # PEFT's all-linear would also adapt the router, or not the experts.
             linear = [name for name, module in model.named_modules() if isinstance(module, torch.nn.Linear)]
-            lora.target_modules = {name for name in linear if not re.search("lm_head|router", name)}
+            # PEFT refuses an adapter for the out_proj of Nemotron-H's mixer.
+            lora.target_modules = {name for name in linear if not re.search("lm_head|router|mixer.out_proj", name)}
             lora.target_parameters = case["targetParameters"]
         lora.exclude_modules = rf".*\.({OTHER_MODALITIES})(\..*)?"
         model = peft.get_peft_model(model, lora)
@@ -261,6 +262,25 @@ def tiny_models():
     collapsed = t.Glm4MoeForCausalLM(t.Glm4MoeConfig(**text, **routing, **glm))
     collapsed.model.layers[1].mlp.gate.e_score_correction_bias[2] = 5  # All tokens go to this expert.
     yield "glm4_moe-collapsed", collapsed
+    yield from tiny_mamba_models(text, multipliers)
+
+
+def tiny_mamba_models(text, multipliers):
+    t = transformers
+    text = text | {"max_position_embeddings": 512}
+    granite = text | multipliers | {"shared_intermediate_size": 5, "mamba_expand": 3, "mamba_n_heads": 6, "mamba_d_state": 5}
+    sparse = {"layer_types": ["mamba", "attention"], "num_local_experts": 4, "intermediate_size": 3, "tie_word_embeddings": True}
+    yield "granitemoehybrid", t.GraniteMoeHybridForCausalLM(t.GraniteMoeHybridConfig(**granite | sparse))
+    dense = {"layer_types": ["mamba", "attention"], "num_local_experts": 0, "num_experts_per_tok": 0, "position_embedding_type": "rope"}
+    dense |= {"mamba_n_groups": 2, "mamba_d_conv": 3, "mamba_conv_bias": False, "mamba_proj_bias": True}
+    yield "granitemoehybrid-dense", t.GraniteMoeHybridForCausalLM(t.GraniteMoeHybridConfig(**granite | dense))
+
+    nemotron = text | {"num_hidden_layers": 4, "head_dim": 6, "layer_norm_epsilon": 1e-3, "routed_scaling_factor": 2.5}
+    nemotron |= {"mamba_num_heads": 6, "mamba_head_dim": 4, "n_groups": 2, "ssm_state_size": 5}
+    nemotron |= {"n_routed_experts": 6, "moe_intermediate_size": 3, "moe_shared_expert_intermediate_size": 7}
+    yield "nemotron_h", t.NemotronHForCausalLM(t.NemotronHConfig(**nemotron, hybrid_override_pattern="M*-E"))
+    latent = {"moe_latent_size": 5, "n_group": 3, "topk_group": 2, "mlp_bias": True, "use_bias": True, "time_step_limit": (0.01, 1.0)}
+    yield "nemotron_h-latent", t.NemotronHForCausalLM(t.NemotronHConfig(**nemotron, **latent, hybrid_override_pattern="M*EM"))
 
 
 def fixtures(only=""):
@@ -274,7 +294,7 @@ def fixtures(only=""):
         for weight in model.state_dict().values():
             if weight.is_floating_point():
                 weight += 0.8 * (torch.rand_like(weight) - 0.5)
-        # The state of the delta rule must outlast a chunk in some heads.
+        # The state of the delta rule and of Mamba-2 must outlast a chunk in some heads.
         for key, weight in model.state_dict().items():
             if key.endswith("A_log"):
                 weight.copy_(torch.linspace(-6, 1, len(weight)))

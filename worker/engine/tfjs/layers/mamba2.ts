@@ -1,0 +1,118 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
+import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
+import { Chunks, causalConvolution, zeroForPadding } from './recurrence.ts';
+import { silu } from './swi-glu.ts';
+
+export interface Mamba2Options extends LayerOptions {
+  /** Each head has its own state and its own time step. */
+  numHeads: number;
+  /** Features of each head. */
+  headDim: number;
+  /** Features of B and of C. The state of a head is `[headDim, stateSize]`. */
+  stateSize: number;
+  /** Groups of heads that share B and C. It must divide `numHeads`. Default: 1. */
+  numGroups?: number;
+  /** Tokens that the causal convolution reads. Default: 4. */
+  kernelSize?: number;
+  /** Whether the convolution has a bias. Default: true. */
+  useBias?: boolean;
+  /** The smallest time step. Default: 0. */
+  minTimeStep?: number;
+  /** The largest time step. Default: no limit. */
+  maxTimeStep?: number | undefined;
+  /** For the convolution. Default: `tf.initializers.glorotUniform({})`. */
+  kernelInitializer?: Initializer;
+}
+
+export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
+  static readonly className = 'Mamba2';
+  private kernel!: LayerVariable;
+  private bias: LayerVariable | undefined;
+  private logRate!: LayerVariable;
+  private stepBias!: LayerVariable;
+  private skip!: LayerVariable;
+
+  override build(shapes: Shape | Shape[]): void {
+    const { numHeads, kernelSize = 4, useBias = true } = this.options;
+    const { kernelInitializer = initializers.glorotUniform({}) } = this.options;
+    const logUniform = (min: number, max: number) =>
+      initializers.randomUniform({ minval: Math.log(min), maxval: Math.log(max) });
+    this.computeOutputShape(shapes);
+    const { channels } = this.sizes;
+    this.kernel = this.createWeight('conv_kernel', [kernelSize, 1, channels], kernelInitializer);
+    if (useBias) this.bias = this.createWeight('conv_bias', [channels]);
+    // These are the ranges of the paper's code. For such small time steps, softplus is nearly the exponential.
+    this.logRate = this.createWeight('a_log', [numHeads], logUniform(1, 16));
+    this.stepBias = this.createWeight('dt_bias', [numHeads], logUniform(0.001, 0.1));
+    this.skip = this.createWeight('d', [numHeads], initializers.ones());
+    this.built = true;
+  }
+
+  override computeOutputShape(shapes: Shape | Shape[]): Shape {
+    const [projected, ...others] = (Array.isArray(shapes[0]) ? shapes : [shapes]) as [Shape, ...Shape[]];
+    const [batchSize, length, features] = this.sequenceShape(projected);
+    const { units, channels } = this.sizes;
+    const expected = units + channels + this.options.numHeads;
+    if (features === expected && others.length <= 1) return [batchSize, length, units];
+    throw new TypeError(`${this.name} takes ${expected} features and perhaps positions, not ${JSON.stringify(shapes)}`);
+  }
+
+  protected forward([projected, positions]: [tf.Tensor, ...tf.Tensor[]]): tf.Tensor {
+    const { numHeads, numGroups = 1 } = this.options;
+    const { units, groupUnits, channels } = this.sizes;
+    const inHeads = (x: tf.Tensor, heads: number) => tf.reshape(x, [...x.shape.slice(0, 2), heads, -1]);
+    const [gate, xBC, dt] = tf.split(projected, [units, channels, numHeads], 2) as Three;
+    const convolved = causalConvolution(xBC, this.kernel.read(), positions);
+    const mixed = silu(this.bias ? tf.add(convolved, this.bias.read()) : convolved);
+    const [flatX, b, c] = tf.split(mixed, [units, groupUnits, groupUnits], 2) as Three;
+    const x = inHeads(flatX, numHeads);
+
+    const steps = zeroForPadding(this.timeSteps(dt));
+    const chunks = new Chunks(tf.mul(steps, tf.neg(tf.exp(this.logRate.read()))), positions);
+    const tokens = [tf.mul(x, tf.expandDims(steps, 3)), inHeads(b, numGroups), inHeads(c, numGroups)];
+    const scanned = chunks.join(selectiveScan(chunks, tokens.map((each) => chunks.split(each)) as Three));
+    const y = tf.add(scanned, tf.mul(x, tf.expandDims(this.skip.read(), 1)));
+    return tf.mul(tf.reshape(y, gate.shape), silu(gate));
+  }
+
+  private timeSteps(dt: tf.Tensor): tf.Tensor {
+    const { minTimeStep = 0, maxTimeStep } = this.options;
+    const steps = tf.softplus(tf.add(dt, this.stepBias.read()));
+    const raised = minTimeStep > 0 ? tf.maximum(steps, minTimeStep) : steps;
+    return maxTimeStep === undefined ? raised : tf.minimum(raised, maxTimeStep);
+  }
+
+  /** The features of x, of B, and of the convolution, which reads x, B and C. */
+  private get sizes() {
+    const { numHeads, headDim, stateSize, numGroups = 1 } = this.options;
+    const units = numHeads * headDim;
+    const groupUnits = numGroups * stateSize;
+    return { units, groupUnits, channels: units + 2 * groupUnits };
+  }
+}
+
+type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
+
+/**
+ * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). x and y
+ * have the axis of the heads, and B and C that of the groups.
+ */
+function selectiveScan(chunks: Chunks, [x, b, c]: Three): tf.Tensor {
+  const [batch, groups, size, stateSize] = b.shape as [number, number, number, number];
+  const transposed = (matrices: tf.Tensor) => tf.transpose(matrices, [0, 1, 3, 2]);
+  const asRow = (column: tf.Tensor) => tf.reshape(column, [batch, -1, 1, size]);
+  // With a column for each token, the heads of a group form one matrix, so B and C are not repeated for each head.
+  const byGroup = (matrices: tf.Tensor) => tf.reshape(matrices, [batch, groups, -1, matrices.shape[3]!]);
+  const columns = transposed(x);
+
+  const written = tf.matMul(byGroup(tf.mul(columns, asRow(chunks.toEnd))), b);
+  const states = chunks.statesBefore(tf.reshape(written, columns.shape.with(3, stateSize)));
+  const read = tf.reshape(tf.matMul(byGroup(states), c, false, true), columns.shape);
+  const ofEarlierChunks = tf.mul(read, asRow(chunks.fromStart));
+
+  const products = tf.reshape(tf.matMul(c, b, false, true), [batch * groups, 1, size, size]);
+  const scores = tf.mul(tf.reshape(chunks.decay, [batch * groups, -1, size, size]), products);
+  const ofOwnChunk = tf.matMul(columns, tf.reshape(scores, chunks.decay.shape), false, true);
+  return transposed(tf.add(ofEarlierChunks, ofOwnChunk));
+}

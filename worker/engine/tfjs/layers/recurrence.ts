@@ -1,0 +1,177 @@
+import * as tf from '@tensorflow/tfjs-core';
+import { decodingCache } from './decoding-cache.ts';
+
+/*
+ * What the gated delta rule and Mamba-2 have in common: a short convolution, and then a state for each head that decays
+ * with each token. Both restart where `positions` does, and continue from the cache while a model decodes.
+ */
+
+/**
+ * A depthwise convolution over the preceding tokens of the same document.
+ * @param x `[batchSize, length, channels]`
+ * @param kernel `[kernelSize, 1, channels]`
+ */
+export function causalConvolution(x: tf.Tensor, kernel: tf.Tensor, positions: tf.Tensor | undefined): tf.Tensor {
+  const taps = tf.split(kernel, kernel.shape[0]).toReversed();
+  const withPast = decodingCache()?.withPast(x, taps.length - 1);
+  const terms = taps.map((tap, lag) => {
+    if (lag === 0) return tf.mul(x, tap);
+    if (withPast) return tf.mul(tf.slice(withPast, [0, taps.length - 1 - lag, 0], x.shape), tap);
+    const earlier = tf.slice(padTokens(x, lag, 0), [0, 0, 0], x.shape);
+    const isInDocument = positions && asFloats(tf.greaterEqual(tf.expandDims(positions, 2), tf.scalar(lag, 'int32')));
+    return tf.mul(isInDocument ? tf.mul(earlier, isInDocument) : earlier, tap);
+  });
+  return tf.addN(terms);
+}
+
+/** While a model decodes, sets `[batchSize, length, heads]` to 0 for padding, which must leave the state as it is. */
+export function zeroForPadding(x: tf.Tensor): tf.Tensor {
+  const cache = decodingCache();
+  return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
+}
+
+/** As in flash-linear-attention. Memory grows with the chunk's length and with the number of chunks. */
+const maxChunkLength = 64;
+
+/**
+ * Sequences in chunks, whose tokens are combined by matmuls into one update of the state. The tensors of the chunks are
+ * `[count × batchSize, heads, size, features]`. Nothing is left of a write or a state once another document begins.
+ */
+export class Chunks {
+  /** The share of one token's write (a column) that is left at another token (a row). It has `size` features. */
+  readonly decay: tf.Tensor;
+  /** The share of the state before the chunk that is left at each token. It has one feature. */
+  readonly fromStart: tf.Tensor;
+  /** The share of each token's write that is left at the end of the chunk. It has one feature. */
+  readonly toEnd: tf.Tensor;
+  readonly #batchSize: number;
+  readonly #length: number;
+  readonly #size: number;
+  readonly #count: number;
+
+  /** @param logDecay `[batchSize, length, heads]`: the logarithm of the share of the state that each token keeps */
+  constructor(logDecay: tf.Tensor, positions: tf.Tensor | undefined) {
+    const [batchSize, length, heads] = logDecay.shape as [number, number, number];
+    const size = Math.min(length, maxChunkLength);
+    this.#batchSize = batchSize;
+    this.#length = length;
+    this.#size = size;
+    this.#count = Math.ceil(length / size);
+    const { visible, continues } = chunkMasks(size, positions && this.split(tf.expandDims(positions, 2)));
+
+    const total = tf.cumsum(this.split(logDecay), 2);
+    // The mask comes before the exponential too, which would overflow above the diagonal.
+    this.decay = tf.mul(tf.exp(tf.mul(tf.sub(total, tf.reshape(total, [-1, heads, 1, size])), visible)), visible);
+    this.fromStart = continues ? tf.mul(tf.exp(total), continues) : tf.exp(total);
+    this.toEnd = tf.reshape(lastRow(this.decay), total.shape);
+  }
+
+  /** Converts `[batchSize, length, heads, features]` to chunks. Without the last axis, there is one feature. */
+  split(x: tf.Tensor): tf.Tensor {
+    const heads = x.shape[2]!;
+    const padded = padTokens(x, 0, this.#count * this.#size - this.#length);
+    const split = tf.reshape(padded, [this.#batchSize, this.#count, this.#size, heads, -1]);
+    return tf.reshape(tf.transpose(split, [1, 0, 3, 2, 4]), [this.#count * this.#batchSize, heads, this.#size, -1]);
+  }
+
+  /** The inverse of {@link split}. */
+  join(x: tf.Tensor): tf.Tensor {
+    const inOrder = tf.transpose(tf.reshape(x, [this.#count, this.#batchSize, ...x.shape.slice(1)]), [1, 0, 3, 2, 4]);
+    const padded = tf.reshape(inOrder, [this.#batchSize, this.#count * this.#size, x.shape[1]!, -1]);
+    return tf.slice(padded, [0, 0, 0, 0], [-1, this.#length, -1, -1]);
+  }
+
+  /**
+   * The state S before each chunk, in the shape of `offset`. A chunk lets S decay, and adds `matrix` · S + `offset`.
+   * @param offset `[count × batchSize, heads, rows, columns]`
+   * @param matrix `[count × batchSize, heads, rows, rows]`. Default: 0.
+   */
+  statesBefore(offset: tf.Tensor, matrix?: tf.Tensor): tf.Tensor {
+    const byChunk = (x: tf.Tensor) => tf.reshape(x, [this.#count, -1, ...x.shape.slice(2)]);
+    const updates = mapUpdate({ decay: lastRow(this.fromStart), matrix, offset }, byChunk);
+    const cache = decodingCache();
+    if (cache === undefined) return tf.reshape(scan(updates, undefined), offset.shape);
+    let states!: tf.Tensor;
+    cache.recur(updates.offset.shape.with(0, 1), (initial) => {
+      states = scan(updates, initial);
+      const ofLastChunk = (x: tf.Tensor) => tf.slice(x, this.#count - 1);
+      return applyUpdate(mapUpdate(updates, ofLastChunk), ofLastChunk(states));
+    });
+    return tf.reshape(states, offset.shape);
+  }
+}
+
+export function squareMask(size: number, isSet: (row: number, column: number) => boolean): tf.Tensor {
+  const values = new Float32Array(size ** 2).map((_, at) => Number(isSet(Math.floor(at / size), at % size)));
+  return tf.tensor2d(values, [size, size]);
+}
+
+const asFloats = (flags: tf.Tensor) => tf.cast(flags, 'float32');
+
+const lastRow = (x: tf.Tensor) => tf.slice(x, [0, 0, x.shape[2]! - 1, 0]);
+
+function padTokens(x: tf.Tensor, before: number, after: number): tf.Tensor {
+  const paddings = x.shape.map((_, axis): [number, number] => (axis === 1 ? [before, after] : [0, 0]));
+  return before + after === 0 ? x : tf.pad(x, paddings);
+}
+
+/** Which tokens of its chunk each token sees, and whether its document began in an earlier chunk. */
+function chunkMasks(size: number, positions: tf.Tensor | undefined) {
+  const past = squareMask(size, (row, column) => column <= row);
+  if (positions === undefined) return { visible: past };
+  const indices = tf.tensor1d([...Array(size).keys()], 'int32');
+  const firstToken = tf.sub(tf.reshape(indices, [size, 1]), positions);
+  return {
+    visible: tf.mul(past, asFloats(tf.greaterEqual(indices, firstToken))),
+    continues: asFloats(tf.less(firstToken, tf.scalar(0, 'int32'))),
+  };
+}
+
+/**
+ * S ← decay · S + matrix · S + offset. The decay is not added to the matrix, because bfloat16 would round 0.999 to 1.
+ */
+interface Update {
+  decay: tf.Tensor;
+  matrix: tf.Tensor | undefined;
+  offset: tf.Tensor;
+}
+
+function mapUpdate({ decay, matrix, offset }: Update, map: (x: tf.Tensor) => tf.Tensor): Update {
+  return { decay: map(decay), matrix: matrix && map(matrix), offset: map(offset) };
+}
+
+function applyUpdate({ decay, matrix, offset }: Update, state: tf.Tensor): tf.Tensor {
+  const decayed = tf.mul(state, decay);
+  return tf.addN(matrix ? [decayed, tf.matMul(matrix, state), offset] : [decayed, offset]);
+}
+
+/**
+ * The state before each of the updates, which are listed along the first axis. Merging neighbors recursively (Blelloch,
+ * 1990) takes a few large ops where a loop would take hundreds of small ones.
+ */
+function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
+  const [count, groups, ...shape] = updates.offset.shape as [number, number, number, number];
+  if (count === 1) return initial ?? tf.zeros(updates.offset.shape);
+  const [first, second] = pairsOf(updates);
+  const merged = {
+    decay: tf.mul(first.decay, second.decay),
+    matrix: first.matrix && applyUpdate({ ...second, offset: tf.mul(second.matrix!, first.decay) }, first.matrix),
+    offset: applyUpdate(second, first.offset),
+  };
+  const beforeFirst = scan(merged, initial);
+  const states = tf.reshape(tf.concat([beforeFirst, applyUpdate(first, beforeFirst)], 1), [-1, groups, ...shape]);
+  return count % 2 === 0 ? states : tf.slice(states, 0, count);
+}
+
+/** The updates at even and at odd indices. If one is left over, its neighbor is 0. */
+function pairsOf(updates: Update): [Update, Update] {
+  const halvesOf = (x: tf.Tensor) => {
+    const even = x.shape[0]! % 2 === 0 ? x : tf.concat([x, tf.zeros(x.shape.with(0, 1))]);
+    return tf.split(tf.reshape(even, [-1, 2 * x.shape[1]!, ...x.shape.slice(2)]), 2, 1);
+  };
+  const decays = halvesOf(updates.decay);
+  const matrices = updates.matrix && halvesOf(updates.matrix);
+  const offsets = halvesOf(updates.offset);
+  const half = (at: number) => ({ decay: decays[at]!, matrix: matrices?.[at], offset: offsets[at]! });
+  return [half(0), half(1)];
+}

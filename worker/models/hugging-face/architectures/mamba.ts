@@ -1,0 +1,44 @@
+import { z } from 'zod';
+import { applyLayers, type Mamba2Options } from '../../../program/layers.ts';
+import { positive, size } from './architecture.ts';
+import type { DecoderConfig } from './decoder.ts';
+import type { Module, Modules } from './modules.ts';
+
+/** Bounds for the sizes of Mamba-2. Nemotron-H 56B has 256 heads, and a state size of 256. */
+export const mambaSize = size.max(1024);
+
+const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => undefined);
+
+/** The settings of config.json that all models with Mamba-2 name alike. Add them to `decoderConfig` with `extend`. */
+export const mambaConfig = { time_step_limit: z.tuple([z.number().min(0), positive.or(noLimit)]).optional() };
+
+/** The entries of `layer_types` for Mamba-2 and for attention. transformers 5 has renamed them. */
+export const mambaLayerType = z.enum(['mamba', 'linear_attention']).transform(() => 'mamba' as const);
+export const attentionLayerType = z.enum(['attention', 'full_attention']).transform(() => 'attention' as const);
+
+interface MambaMixerOptions extends Mamba2Options {
+  numGroups: number;
+  /** Whether `in_proj` and `out_proj` have biases. */
+  useProjectionBias: boolean;
+  /** Whether PEFT accepts an adapter for `out_proj`, which the fused CUDA kernel of Mamba-2 would bypass. */
+  isOutputAdaptable: boolean;
+}
+
+/** Mamba-2 with its projections and its normalization, like `Mamba2Mixer`. It keeps packed documents apart. */
+export function mambaMixer(
+  nn: Modules,
+  config: DecoderConfig & z.output<z.ZodObject<typeof mambaConfig>>,
+  name: string,
+  { useProjectionBias: useBias, isOutputAdaptable, ...options }: MambaMixerOptions,
+): Module {
+  const { numHeads, headDim, numGroups, stateSize } = options;
+  const [minTimeStep = 0, maxTimeStep] = config.time_step_limit ?? [];
+  return (x) =>
+    applyLayers(
+      x,
+      nn.linear(`${name}.in_proj`, 2 * numHeads * headDim + 2 * numGroups * stateSize + numHeads, { useBias }),
+      nn.mamba2(name, { ...options, minTimeStep, maxTimeStep }),
+      nn.rmsNorm(`${name}.norm`, { epsilon: config.rms_norm_eps, numGroups }),
+      nn.linear(`${name}.out_proj`, config.hidden_size, { useBias, isAdaptable: isOutputAdaptable }),
+    );
+}
