@@ -24,6 +24,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   restarts: () => import('./restarts.ts'),
   nodes: () => import('./nodes/main.ts'),
   planning: () => import('./planning/main.ts'),
+  'quantized-files': () => import('./large-weights/quantized.ts'),
   operator: () => import('./operator/main.ts'),
   start: () => import('./start/main.ts'),
   startup: () => import('./startup/main.ts'),

@@ -185,6 +185,8 @@ describe('a tiny checkpoint on two sharded pods that are killed once @long', fun
     ['qwen3_moe-balanced', 'Full', 1e-4],
     ['qwen3_5_moe-packed', 'Full', 1e-4],
     ['glm4_moe', 'Full', 1e-4],
+    ['gpt_oss-packed', 'Full', 1e-4],
+    ['qwen3_moe-fp8-packed', 'Full', 1e-4],
     ['gemma4-packed', 'Full', 1e-4],
     ['gemma4_moe', 'Full', 1e-4],
     ['granite-packed', 'Full', 3e-4],

@@ -14,6 +14,7 @@ const methods = {
   DPO: ['dpo', {}],
   'balanced experts': ['causal-lm', { routerAuxLossCoef: 0.1 }, 'granitemoe'],
   'QLoRA on experts': ['causal-lm', { lora: { targetModules: 'all-linear' }, quantization: 'nf4' }, 'glm4_moe'],
+  'LoRA on MXFP4': ['causal-lm', { lora: { targetModules: 'all-linear' } }, 'gpt_oss-mxfp4'],
 } as const;
 
 describe('fine-tuning with a sharded state', function () {

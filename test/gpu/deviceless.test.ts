@@ -85,6 +85,7 @@ const models: Readonly<Record<string, Model>> = {
     moe_intermediate_size: 1856,
     moe_shared_expert_intermediate_size: 3712,
   }),
+  gpt_oss: decoder({ num_local_experts: 32 }),
   gpt2: { config: { n_layer: 2 }, options: { sequenceLength: 1024, attentionDropout: 0 }, batchSize: 8 },
   bert: {
     config: { num_hidden_layers: 2 },

@@ -62,6 +62,8 @@ export const largeJobs = {
   'Qwen3-30B-A3B in full': { ...full30b, ...exact },
   'Qwen3-30B-A3B in full with Int4': full30b,
   'GLM-4.5-Air with LoRA': { example: 'chat-30b-a3b', parameters: published('glm-4.5-air') },
+  'gpt-oss-20b with LoRA': { example: 'gpt-oss-20b', parameters: published('gpt-oss-20b') },
+  'gpt-oss-120b with LoRA': { example: 'gpt-oss-120b', parameters: published('gpt-oss-120b') },
 } satisfies Record<string, PublishedJob>;
 
 /** Plans a job as its workers would, by default without compiling. */

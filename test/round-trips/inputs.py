@@ -18,6 +18,7 @@ import transformers
 import trl
 
 sys.path.append(str(Path(__file__).parents[2] / "worker/models/hugging-face/testing"))
+from quantized_files import dequantizing_config, quantize
 from reference import tiny_models
 
 VISION = re.compile("visual|vision|multi_modal_projector|embed_audio")
@@ -70,9 +71,10 @@ def auto_class(config):
 
 def load_whole(folder, dtype=torch.float32):
     """Fails unless the files have exactly the tensors of the model."""
-    model_class = auto_class(transformers.AutoConfig.from_pretrained(folder))
+    config = dequantizing_config(folder)
+    model_class = auto_class(config)
     # The grouped matmul of PyTorch needs aligned sizes.
-    options = {"dtype": dtype, "experts_implementation": "eager", "output_loading_info": True}
+    options = {"config": config, "dtype": dtype, "experts_implementation": "eager", "output_loading_info": True}
     model, problems = model_class.from_pretrained(str(folder), **options)
     assert not any(problems.values()), f"transformers reports {problems}"
     # transformers leaves differing tables untied, and asks the user to correct the config. Otherwise, resizing would
@@ -96,6 +98,8 @@ def random_model(base, rows):
         text.vocab_size_per_layer_input = rows
     if "head_dim" in text.to_dict():
         text.hidden_size = base["hiddenSize"]
+    if base.get("quantization") == "mxfp4":
+        text.intermediate_size = 96
     config.tie_word_embeddings = text.tie_word_embeddings = base["head"] == "tied"
     model = auto_class(config).from_config(config, dtype=torch.float32, experts_implementation="eager")
     # Biases of 0 and scales of 1 would hide a swapped weight.
@@ -133,6 +137,8 @@ def write_base(folder, base):
     for part in (config, config.get("text_config", {})):
         part |= {"tie_word_embeddings": base["head"] != "untied", "dtype": base["configDtype"]}
     (folder / "base/config.json").write_text(json.dumps(config))
+    if "quantization" in base:
+        quantize(folder / "base", base["quantization"])
 
 
 def sft_trainer(folder, model, tokenizer, peft_config=None, **options):

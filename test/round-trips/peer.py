@@ -14,6 +14,7 @@ import peft
 import torch
 import transformers
 from safetensors.torch import load_file
+from transformers.integrations.mxfp4 import convert_moe_packed_tensors
 
 from inputs import VISION, base_tokenizer, load_whole, read_data, write_case
 
@@ -131,6 +132,9 @@ def loss_with_tokens(case_folder, tokens, folder, base=None):
 
 def check_rounding(folder, exact, dtypes):
     rounded, unrounded = read_tensors(folder), read_tensors(exact)
+    # Frozen experts stay in MXFP4, which must give the very values of the export in float32.
+    for key in [key.removesuffix("_blocks") for key in rounded if key.endswith("_blocks")]:
+        rounded[key] = convert_moe_packed_tensors(rounded.pop(f"{key}_blocks"), rounded.pop(f"{key}_scales"))
     assert rounded.keys() == unrounded.keys(), "the tensors are not those of the export in float32"
     found = {str(tensor.dtype).removeprefix("torch.") for tensor in rounded.values() if tensor.is_floating_point()}
     assert len(found) == 1 and found <= set(dtypes), f"the files have {sorted(found)} instead of {dtypes[0]}"

@@ -62,6 +62,7 @@ export const architectures = {
   glm4_moe_lite: { ...withExperts, attention: ['kv_b_proj', 'kv_a_proj_with_mqa', 'q_a_proj', 'q_b_proj'] },
   gemma4_unified: { isMultimodal: true, others: ['o_proj', 'up_proj', 'patch_dense', 'embedding_projection'] },
   muse_glimmer: { isMultimodal: true },
+  gpt_oss: withExperts,
   'gemma3-vision': { isMultimodal: true },
   gemma4: { isMultimodal: true },
   mistral3: { isMultimodal: true },
@@ -102,6 +103,8 @@ interface Base {
   hasOriginalFormat: boolean;
   /** TRL trains two steps, and writes one file in the original format, with all tables. */
   writer: 'transformers' | 'trl';
+  /** The format of quantized_files.py that the files are rewritten in. */
+  quantization?: string;
 }
 
 /** The arguments of PEFT's `LoraConfig`. */
@@ -160,7 +163,7 @@ const baseTokens = 31;
 /** @param redraws how many earlier draws of this case the peers could not write or read themselves */
 export function randomCase(seed: number, index: number, redraws = 0): RoundTripCase {
   const choice = new Choice(seed, index, redraws);
-  const base = randomBase(choice);
+  const base = randomQuantization(choice, randomBase(choice));
   const adapter = choice.chance(0.75) ? randomAdapter(choice, base) : undefined;
   const first = randomStage(choice, base, adapter !== undefined, '<c>');
   const second = randomStage(choice, base, first.lora !== 'none', '<d>');
@@ -221,6 +224,17 @@ function randomBase(choice: Choice): Base {
     hasOriginalFormat: choice.chance(0.6),
     writer: choice.chance(0.05) ? 'trl' : 'transformers',
   };
+}
+
+const fp8Formats = ['fp8-block', 'fp8-tensor', 'compressed-block', 'compressed-channel', 'compressed-tensor'];
+
+/** Published quantized models have their other weights in bfloat16. The blocks of MXFP4 have 32 inputs. */
+function randomQuantization(choice: Choice, base: Base): Base {
+  const isGptOss = base.architecture === 'gpt_oss';
+  if (base.dtype !== 'bfloat16' || base.architecture === 'gpt2' || !choice.chance(isGptOss ? 0.8 : 0.3)) return base;
+  return isGptOss
+    ? { ...base, quantization: 'mxfp4', hiddenSize: 32 }
+    : { ...base, quantization: choice.of(fp8Formats) };
 }
 
 /** Has at least the first name. */

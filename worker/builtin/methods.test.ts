@@ -114,7 +114,7 @@ describe('fine-tuning methods', function () {
     const dense = ['granite', 'glm4', 'gemma4', 'gemma4_unified', 'muse_glimmer'];
     const sparse = ['granitemoe', 'qwen3_moe', 'qwen3_5_moe', 'qwen3_next', 'glm4_moe', 'glm4_moe_lite', 'gemma4_moe'];
     const withMamba = ['granitemoehybrid', 'nemotron_h'];
-    for (const model of [...dense, ...sparse, ...withMamba])
+    for (const model of [...dense, ...sparse, ...withMamba, 'gpt_oss-mxfp4'])
       it(`trains ${model} with QLoRA in bfloat16 @long`, async () => {
         const qlora = { quantization: 'nf4', lora: { targetModules: 'all-linear' } };
         const { losses } = await (await open('dpo', model, pairs, qlora)).train('xla', { precision: 'bfloat16' });

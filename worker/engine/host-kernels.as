@@ -1,6 +1,7 @@
 // AssemblyScript. The inner loops of host-kernels.ts. Counts are multiples of 8, so that no loop has a scalar tail.
 
 export { quantize, dequantize } from './nf4';
+export { decodeBytes, decodeNibbles } from './scaled-codes';
 export { transposeWords, transposeHalves } from './transpose';
 
 export function fromBfloat16(halves: usize, values: usize, count: u32): void {

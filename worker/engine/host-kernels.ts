@@ -8,6 +8,7 @@ import { hostKernelsWasm } from './generated/host-kernels.ts';
 
 type Round = (values: number, halves: number, count: number, random: number) => void;
 type Nf4Kernel = (values: number, blocks: number, table: number, maxima: number, codes: number) => void;
+type DecodeRow = (codes: number, table: number, scales: number, values: number, count: number, block: number) => void;
 type TransposeTile = (source: number, rows: number, columns: number, pitchBytes: number, target: number) => void;
 
 interface Kernels {
@@ -19,6 +20,8 @@ interface Kernels {
   toFloat16: Round;
   quantize: Nf4Kernel;
   dequantize: Nf4Kernel;
+  decodeBytes: DecodeRow;
+  decodeNibbles: DecodeRow;
   transposeWords: TransposeTile;
   transposeHalves: TransposeTile;
   addLowRank: (

@@ -96,6 +96,7 @@ export function multiHeadAttention(settings: MultiHeadAttentionOptions): Layer {
     rotary,
     temperature: options({ beta: positive, period: integer(1) }).optional(),
     outputGate: flag,
+    useSinks: flag,
     useBias: flag,
     useOutputBias: flag,
     dropout,
@@ -174,6 +175,8 @@ export function routedExperts(settings: RoutedExpertsOptions): Layer {
     scoring: z.enum(['softmax', 'sigmoid']).optional(),
     normalize: flag,
     scale: positive.optional(),
+    useBias: flag,
+    clampedSwiGlu: options({ alpha: positive, limit: positive }).optional(),
     useExpertScale: flag,
     useSelectionBias: flag,
     groups: options({

@@ -22,7 +22,8 @@ export type Clip = { value: number } | { norm: number } | { globalNorm: number }
 
 /**
  * `except` names weights that do not decay, such as `dense1/bias`; `*` is a wildcard. Each must match a weight.
- * `'vectors'` exempts all weights with one axis: the biases and normalizations, as in the Trainer of transformers.
+ * `'vectors'` exempts the biases and normalizations, as the Trainer of transformers does: all weights with one axis,
+ * and those whose name ends in `_bias`.
  */
 export type WeightDecay = number | { rate: number; except?: readonly string[] | 'vectors' };
 

@@ -30,9 +30,9 @@ export interface WeightMapping {
   /**
    * PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. PEFT
    * stores the `[experts, rows, columns]` of an adapter as `[experts × rows, columns]` if `stackedRows`, and as
-   * `[rows, columns × experts]` if `interleaved`.
+   * `[rows, columns × experts]` if `interleaved`. The experts of a `transposedStack` are `[experts, inputs, outputs]`.
    */
-  layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved';
+  layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved' | 'transposedStack';
   /**
    * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than theirs, and an `adapter`
    * is never in them. LoRA freezes the `backbone`, and trains the modules that are `saved` in full.

@@ -105,7 +105,7 @@ describe('completions with a cache', function () {
   const classOf = (name: string) => JSON.parse(readFileSync(fixture(`${name}/config.json`), 'utf8')).architectures[0];
   const names = [...new Set(Object.values(cases).map(({ model }) => model))].filter((name) => isCausal(classOf(name)));
   for (const name of names) {
-    const isQuick = ['gpt2', 'gemma3', 'qwen3_5_text', 'qwen3_moe', 'nemotron_h'].includes(name);
+    const isQuick = ['gpt2', 'gemma3', 'qwen3_5_text', 'qwen3_moe', 'nemotron_h', 'gpt_oss'].includes(name);
     it(`equal those of whole forward passes for ${name} ${isQuick ? '@integration' : '@long'}`, async () =>
       compare(name, await openTestEngine('wasm')));
   }

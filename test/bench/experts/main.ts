@@ -12,6 +12,7 @@ import type { StepCase, StepResult } from './step.ts';
 
 const options = {
   parts: { type: 'string', default: 'cpu,h100' },
+  model: { type: 'string', default: 'granitemoe' },
   routings: { type: 'string', default: 'even,uneven' },
   implementations: { type: 'string', default: 'eager,grouped_mm' },
   batch: { type: 'string', default: '8' },
@@ -21,7 +22,7 @@ const options = {
 } as const;
 
 /** The widths of granite-3.1-1b-a400m. With this vocabulary, the experts have 59 % of the arithmetic. */
-const config = {
+const granitemoe = {
   model_type: 'granitemoe',
   vocab_size: 2048,
   hidden_size: 1024,
@@ -37,8 +38,13 @@ const config = {
   tie_word_embeddings: true,
 };
 
+/** One layer with the widths of gpt-oss. All of its 32 experts would take 13 GB with AdamW. */
+const gptOss = { model_type: 'gpt_oss', vocab_size: granitemoe.vocab_size, num_hidden_layers: 1, num_local_experts: 6 };
+
+const configs = new Map<string, object>([granitemoe, gptOss].map((config) => [config.model_type, config]));
+
 /** The tokens that a batch consists of. With one, the same four experts get all tokens. */
-const distinctTokens: Readonly<Record<string, number>> = { even: config.vocab_size, skewed: 16, uneven: 1 };
+const distinctTokens: Readonly<Record<string, number>> = { even: granitemoe.vocab_size, skewed: 16, uneven: 1 };
 
 const pathOf = (file: string) => fileURLToPath(new URL(file, import.meta.url));
 
@@ -76,12 +82,10 @@ export async function run(argv: string[]): Promise<void> {
     });
     const batchSize = integerOption('batch', values.batch, 1, 64);
     const steps = integerOption('steps', values.steps, 1, 100);
-    const measured = compareSteps(
-      { batches, batchSize, length: 512, steps },
-      config,
-      values.python,
-      values.implementations,
-    );
+    const config = configs.get(values.model);
+    if (config === undefined) throw new RangeError(`--model ${values.model}: expected one of ${[...configs.keys()]}`);
+    const stepCase = { batches, batchSize, length: 512, steps };
+    const measured = compareSteps(stepCase, config, values.python, values.implementations);
     for (const [routing, sides] of Map.groupBy(measured, (result) => result.routing)) {
       const fastest = Math.min(...sides.slice(0, -1).map(({ cpuSeconds }) => cpuSeconds));
       console.log(`${routing} routing: the busiest expert has ${sides[0]!.imbalance!.toFixed(1)} times the mean`);

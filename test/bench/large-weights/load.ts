@@ -1,6 +1,6 @@
 /**
  * Loads the frozen weights of ./model to XLA's CPU device as a single rank of a LoRA job in bfloat16 does, and prints
- * the CPU seconds of all threads as JSON.
+ * the CPU seconds of all threads as JSON, with the peak memory that loading takes besides the weights.
  */
 import path from 'node:path';
 import { namesOf } from '../../../worker/checkpoint/frozen.ts';
@@ -8,6 +8,7 @@ import { planRounds, stagedIn, stagingBytes } from '../../../worker/compile/base
 import { buildTraining, describeTraining } from '../../../worker/compile/build.ts';
 import { xlaSettings } from '../../../worker/engine/choose-engine.ts';
 import { openEngine } from '../../../worker/engine/open.ts';
+import { elementsOf } from '../../../worker/engine/tensor.ts';
 import { digestBaseFiles } from '../../../worker/models/hugging-face/base-model.ts';
 import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import { fetchWeights } from '../../../worker/models/hugging-face/weight-files.ts';
@@ -33,6 +34,7 @@ const training = await buildTraining({ program, parameters: {}, batchSize: 1, se
 const { layout, bfloat16Weights } = await describeTraining(training);
 const weights = layout.frozen!.map((each) => ({ ...each, isBfloat16: bfloat16Weights.has(each.name) }));
 
+const bytesBefore = process.memoryUsage.rss();
 const cpuSeconds = await cpuSecondsOf(async () => {
   const base = new BaseWeights(training);
   const rounds = planRounds(weights);
@@ -43,6 +45,8 @@ const cpuSeconds = await cpuSecondsOf(async () => {
     base.upload(tensors);
   }
 });
+const weightsBytes = weights.reduce((sum, { shape, isBfloat16 }) => sum + (isBfloat16 ? 2 : 4) * elementsOf(shape), 0);
+const extraBytes = 1024 * process.resourceUsage().maxRSS - bytesBefore - weightsBytes;
 const paths = await fetchWeights(training.model.pretrained!.source!);
 const hashSeconds = await cpuSecondsOf(() => digestBaseFiles(paths, undefined));
-console.log(JSON.stringify({ cpuSeconds, hashSeconds }));
+console.log(JSON.stringify({ cpuSeconds, hashSeconds, extraBytes }));

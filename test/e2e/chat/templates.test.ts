@@ -418,6 +418,49 @@ describe("TRL's chat templates", function () {
     }
   });
 
+  it("train gpt-oss's reasoning, calls and answers as Harmony's template renders them @e2e", async () => {
+    const library = install();
+    const source = readFileSync(join(library, 'trl/chat_templates/gptoss.jinja'), 'utf8');
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
+    const tokenizer = await tokenizerFor(join(folder.path, 'model'), source);
+    const stops = tokenizer.stopTokenIds!.map((id) => tokenizer.decode([id]));
+    assert.deepEqual(stops, ['</s>', '<|return|>', '<|call|>']);
+
+    const call = { type: 'function', function: { name: 'find', arguments: { city: 'Oslo' } } };
+    const messages = [
+      { role: 'system', content: 'Be brief.' },
+      { role: 'user', content: 'Where?' },
+      { role: 'assistant', content: '', thinking: 'Look.', tool_calls: [call] },
+      { role: 'tool', content: 'north' },
+      { role: 'assistant', content: 'North.', thinking: 'Found.' },
+      { role: 'user', content: 'Sure?' },
+      { role: 'assistant', content: 'Yes.' },
+    ];
+    const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate: source, assistantOnlyLoss: true });
+    const chat_template_kwargs = { reasoning_effort: 'high' };
+    const { sequences } = encoder.encodeRow({ messages, tools, chat_template_kwargs }, 'messages', {});
+    const runs = runsOf(sequences).map(({ before, ids }) => [tokenizer.decode(before), tokenizer.decode(ids)]);
+    const analysis = (text: string) => `<|channel|>analysis<|message|>${text}<|end|><|start|>assistant`;
+    assert.deepEqual(
+      runs.map(([, trained]) => trained),
+      [
+        `${analysis('Look.')} to=functions.find<|channel|>commentary json<|message|>{"city": "Oslo"}<|call|>`,
+        `${analysis('Found.')}<|channel|>final<|message|>North.<|return|>`,
+        '<|channel|>final<|message|>Yes.<|return|>',
+      ],
+    );
+    const requestFor = (count: number, add_generation_prompt: boolean) =>
+      JSON.stringify({ messages: messages.slice(0, count), tools, ...chat_template_kwargs, add_generation_prompt });
+    const requests = [...[2, 4, 6].map((count) => requestFor(count, true)), requestFor(7, false)];
+    const texts = [...runs.map(([prompt]) => prompt), runs[2]!.join('')];
+    assert.deepEqual([texts], renderInPython(library, [{ source, requests }]));
+    // The answer after a call continues its sequence. The next question makes the template drop the reasoning.
+    assert.equal(sequences.length, 2);
+
+    const samples = fc.sample(plans, { numRuns: 10, seed: 0 });
+    assert.deepEqual(check(library, 'gptoss', source, tokenizer, samples, []), []);
+  });
+
   for (const [numRuns, stride, tag] of [
     [2, 10, 'for every tenth template @e2e'],
     [2, 1, '@e2e @slow'],

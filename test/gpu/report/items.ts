@@ -48,6 +48,7 @@ const named: readonly Item[] = [
   tests('quantization', /^block quantization/, 120),
   tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
   tests('experts', /mixture of experts/, 420),
+  tests('sinks-and-latent', /^sinks and latent attention/, 120),
   tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
   tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 }),
   tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),

@@ -16,6 +16,7 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
   'quantized communication': { one: ['quantization', 'two-levels'] },
   'packed and sliding-window attention': { one: ['attention'] },
+  'sinks and latent attention': { one: ['sinks-and-latent'] },
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
   'mixtures of experts': { one: ['experts'] },

@@ -16,7 +16,10 @@ import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
 import { readModel } from '../../../worker/models/files/read-model.ts';
 import { readWeights } from '../../../worker/models/files/read-weights.ts';
 import type { StreamedTensor } from '../../../worker/models/files/source-tensor.ts';
+import type { Json } from '../../../worker/models/hugging-face/config.ts';
+import { DequantizedFiles } from '../../../worker/models/hugging-face/quantized-tensors.ts';
 import { openRepository } from '../../../worker/models/hugging-face/repository.ts';
+import { TensorTable } from '../../../worker/models/hugging-face/tensor-table.ts';
 import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { openStateDict } from '../../../worker/models/hugging-face/weight-files.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
@@ -101,6 +104,33 @@ const config = (model: string) =>
     await build((tf) => pretrained.build(tf, { sequenceLength: 4 }));
   });
 
+async function readDequantized(settings: Json, file: string): Promise<void> {
+  const stored = await openStateDict({ name: path.dirname(file) });
+  const { tensors, problems } = new DequantizedFiles(settings, stored, new TensorTable(stored));
+  if (problems.length > 0) throw new Error(problems.join());
+  await readValues(Promise.resolve(tensors));
+}
+
+/** The readers of a quantized model: of its settings, of the header of its weights, and of all their bytes. */
+function quantized(model: string): Record<string, Reader> {
+  const file = fixture(`${model}/model.safetensors`);
+  const { quantization_config } = JSON.parse(readFileSync(fixture(`${model}/config.json`), 'utf8'));
+  const valid = readFileSync(file);
+  const headerEnd = 8 + valid.readUInt32LE();
+  mkdirSync(server.path(model));
+  const read = (bytes: Buffer) =>
+    readDequantized({ quantization_config }, server.write(`${model}/model.safetensors`, bytes));
+  return {
+    [`quantization_config of ${model}`]: structured(json(quantization_config), async (bytes) =>
+      readDequantized({ quantization_config: JSON.parse(String(bytes)) }, file),
+    ),
+    [`header of ${model}`]: structured(valid.subarray(8, headerEnd), (header) =>
+      read(safetensors(header, valid.subarray(headerEnd))),
+    ),
+    [`weights of ${model}`]: binary(valid, read),
+  };
+}
+
 const tensors = [{ name: 'w', shape: [2], data: new Float32Array(2) }];
 const digest = createHash('sha256').update(Buffer.alloc(8)).digest('hex');
 const saved = { model: { topology: {}, weights: [{ name: 'w', layersName: 'w' }] } };
@@ -155,6 +185,9 @@ export const readers: Record<string, Reader> = {
   'safetensors index': modelFile('llama3', 'model.safetensors.index.json', (name) =>
     readValues(openStateDict({ name })),
   ),
+  ...quantized('qwen3_moe-fp8'),
+  ...quantized('qwen2-fp8'),
+  ...quantized('gpt_oss-mxfp4'),
   checkpoint: structured(Buffer.from(checkpointInfo), async (info) => {
     const file = server.write('a.safetensors', checkpoint(info));
     await readValues(readWeights(file, '/'));

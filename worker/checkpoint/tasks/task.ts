@@ -10,6 +10,7 @@ import {
   widenBfloat16,
 } from '../../engine/host-kernels.ts';
 import { dequantizeNf4, quantizeNf4 } from '../../engine/nf4.ts';
+import { dequantizeCodes, type ScaledCodes } from '../../engine/scaled-codes.ts';
 import type { Floats } from '../../engine/tensor.ts';
 import { transposeMatrix } from '../../engine/transpose.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
@@ -25,6 +26,7 @@ export type Task =
   | { kind: 'crc32' }
   | { kind: 'addLowRank'; update: LowRankUpdate }
   | { kind: 'roundToNf4' }
+  | { kind: 'dequantize'; source: ScaledCodes }
   | ({ kind: 'roundToHalves' } & Rounding)
   | { kind: 'allFinite' }
   | { kind: 'fill'; fill: Fill }
@@ -56,6 +58,8 @@ export interface TaskResults {
   hashFile: string | undefined;
   addLowRank: undefined;
   roundToNf4: undefined;
+  /** Whether all results are finite. */
+  dequantize: boolean;
   /** Whether a result is an infinity of float16. */
   roundToHalves: boolean;
   allFinite: boolean;
@@ -91,6 +95,8 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
       return undefined;
     case 'roundToNf4':
       return void dequantizeNf4(quantizeNf4(data), data);
+    case 'dequantize':
+      return dequantizeCodes(task.source, data);
     case 'roundToHalves':
       return roundInPlace(tensor.data, task);
     case 'allFinite':

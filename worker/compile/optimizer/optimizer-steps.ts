@@ -78,7 +78,9 @@ export function mayDecay(
   { name, shape }: Pick<Variable, 'name' | 'shape'>,
 ): boolean {
   const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
-  return except === 'vectors' ? shape.length > 1 : !except.some((pattern) => matches(pattern, name));
+  // The biases of experts are a stack of vectors.
+  if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
+  return !except.some((pattern) => matches(pattern, name));
 }
 
 function matches(pattern: string, name: string): boolean {

@@ -11,8 +11,12 @@ const float32Kernels = new Set([
   ...'Square SquaredDifference Pow Exp Expm1 Log Log1p Reciprocal Rsqrt Softplus'.split(' '),
 ]);
 
-/** Kernels whose outputs after the first are statistics or weight gradients. */
-const withStatistics = new Set(['Attention', 'BatchNormTrainingGrad']);
+/** How many outputs of these kernels have the shape of an activation. The rest are statistics or weight gradients. */
+const activationOutputs: Readonly<Record<string, number>> = {
+  Attention: 1,
+  AttentionGrad: 3,
+  BatchNormTrainingGrad: 1,
+};
 
 /**
  * The element type of each value, by id. With bfloat16 (Micikevicius et al. 2018, "Mixed Precision Training"):
@@ -64,7 +68,7 @@ export function assignElementTypes(
   };
   for (const node of graph.nodes) {
     if (!producesBf16(node)) continue;
-    const outputs = withStatistics.has(node.kernel) ? node.outputs.slice(0, 1) : node.outputs;
+    const outputs = node.outputs.slice(0, activationOutputs[node.kernel]);
     for (const id of outputs) if (types[id] === 'f32') types[id] = 'bf16';
   }
   return types;

@@ -54,6 +54,8 @@ interface Dialect {
   suffix: string;
   /** The terminator's last token, if that is a special one. */
   endId: number | undefined;
+  /** The special token that ends a turn with tool calls, such as Harmony's `<|call|>`. */
+  callEndId: number | undefined;
   /** The texts of all tokens at which generation stops. */
   stops: string[];
   /** The fields of a message with reasoning. Undefined if the template expects it in the content. */
@@ -117,9 +119,10 @@ export class ChatTemplate {
     }
   }
 
-  /** The special token with which the template ends the assistant's turns. Throws if it cannot render a simple chat. */
-  endOfTurn(): number | undefined {
-    return this.#probe({}).endId;
+  /** The special tokens with which the template ends the assistant's turns. Throws if it renders no simple chat. */
+  endsOfTurns(): number[] {
+    const { endId, callEndId } = this.#probe({});
+    return [endId, callEndId].filter((id) => id !== undefined);
   }
 
   /** The variables of a chat, and the keys of its messages, on which its text does not depend. */
@@ -322,20 +325,28 @@ export class ChatTemplate {
     const afterBoth = commonStart(afterFirstAnswer, afterLastAnswer);
     const terminator = [afterBoth, afterLastAnswer].find((text) => endIdOf(text) !== undefined) ?? afterBoth;
     const endId = endIdOf(terminator);
+    const call = { id: 'call00000', type: 'function', function: { name: probeWord, arguments: {} } };
+    const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
+    const calls = withCalls.split(probeWord).slice(1).join('');
+    const lastId = endIdOf(calls);
+    // A token that follows each call does not end the turn.
+    const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
+    const callEndId = isEnd && endId !== undefined ? lastId : undefined;
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
-    const stopIds = [eosTokenId, endId, ...stopTokenIds].filter((id) => id !== undefined);
+    const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
     const isRendered = (fields: object) => {
       const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
       // A template that does not know a part prints the whole of it.
       return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
-      tool_calls: [{ id: 'call00000', type: 'function', function: { name: 'f', arguments: values } }],
+      tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
     });
     return {
       terminator,
       suffix: afterLastAnswer.slice(terminator.length),
       endId,
+      callEndId,
       stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
       withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
       hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),

@@ -24,7 +24,8 @@ const shapeKernels: Kernels = {
     const [batchSize, queries, heads] = q.shape as [number, number, number];
     return [device.allocate(q.shape), device.allocate([batchSize, heads, queries])];
   },
-  AttentionGrad: (device, { q, k, v }: Inputs<'q' | 'k' | 'v'>) => [q, k, v].map(({ shape }) => device.allocate(shape)),
+  AttentionGrad: (device, { q, k, v, sinks }: Inputs<'q' | 'k' | 'v'> & Partial<Inputs<'sinks'>>) =>
+    [q, k, v, ...(sinks ? [sinks] : [])].map(({ shape }) => device.allocate(shape)),
   SplitV: (device, { x }: Inputs<'x'>, attrs: { axis: number; numOrSizeSplits: number | number[] }) => {
     const [axis = 0] = tf.util.parseAxisParam(attrs.axis, x.shape);
     const sizes = tf.backend_util.prepareSplitSize(x, attrs.numOrSizeSplits, axis);

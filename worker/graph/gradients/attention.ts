@@ -7,8 +7,8 @@ import type { GradientRule } from './rule.ts';
  * cannot be seeded per step and rank.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
-  return ({ q, k, v, mask, positions, maxDocuments, causal, window, scale, dropout, layerName }) => {
-    const inputs = { q, k, v, ...(mask && { mask }), ...(positions && { positions }) };
+  return ({ q, k, v, mask, positions, sinks, maxDocuments, causal, window, scale, dropout, layerName }) => {
+    const inputs = { q, k, v, ...(mask && { mask }), ...(positions && { positions }), ...(sinks && { sinks }) };
     const attrs = {
       causal,
       scale,
@@ -28,15 +28,16 @@ export function unfusedAttentionNotes(unfusedLayers: ReadonlySet<string>): strin
   ];
 }
 
-/** One kernel computes all three gradients. It runs when the first of them is needed. */
+/** One kernel computes all gradients. It runs when the first of them is needed. */
 export const attention: GradientRule = ({ dy, input, inputShape, output, attrs }) => {
   let gradients: Tensor[] | undefined;
   const gradient = (index: number) => () => {
-    const given = ['q', 'k', 'v', 'mask', 'positions'].filter((name) => inputShape(name).length > 0);
+    const given = ['q', 'k', 'v', 'mask', 'positions', 'sinks'].filter((name) => inputShape(name).length > 0);
     const forward = Object.fromEntries(given.map((name) => [name, input(name)]));
     const inputs = { ...forward, y: output(0), logSumExp: output(1), dy };
     gradients ??= tf.engine().runKernel<Tensor[]>('AttentionGrad', inputs, attrs as never);
     return gradients[index] as Tensor;
   };
-  return { q: gradient(0), k: gradient(1), v: gradient(2) };
+  const hasSinks = inputShape('sinks').length > 0;
+  return { q: gradient(0), k: gradient(1), v: gradient(2), ...(hasSinks && { sinks: gradient(3) }) };
 };

@@ -24,16 +24,26 @@ import {
 import { listNames } from '../files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../files/layers-format.ts';
 import { isFloatType, withoutFile } from '../files/read-weights.ts';
-import { loadTensor, type ModelTensor } from '../files/source-tensor.ts';
-import { buffered, type LowRank, lowRanksOf, partOf, transposed, withRows } from '../files/weight-edits.ts';
+import { type FileTensor, loadTensor, type ModelTensor } from '../files/source-tensor.ts';
+import {
+  buffered,
+  type LowRank,
+  lowRanksOf,
+  partOf,
+  transposed,
+  transposedStack,
+  withRows,
+} from '../files/weight-edits.ts';
 import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
 import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
 import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
 import { parameterOfSavedKey, textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
+import { withoutQuantization } from '../hugging-face/quantization-config.ts';
 import { type DownloadProgress, maxBytesOf } from '../hugging-face/repository.ts';
-import { copiesTensors, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { copiesTensors, StateDict, stateDictEntries } from '../hugging-face/state-dict.ts';
+import { TensorTable } from '../hugging-face/tensor-table.ts';
 import { modelCard, modelCardName } from './model-card.ts';
 import {
   type ExportedTensor,
@@ -112,7 +122,7 @@ interface ResolvedOptions extends HuggingFaceOptions {
 
 /** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
 const floatSetting =
-  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|routed_scaling_factor)$/;
+  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|routed_scaling_factor|swiglu_\w+)$/;
 
 function jsonFile(name: string, value: unknown): ModelFile {
   const withFloats = (setting: string, key: string) =>
@@ -201,14 +211,17 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
   // Fails before any file is replaced. The reference of DPO is not exported, so it needs no base model.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
-  if (weights.some(({ name }) => referenced.has(name))) await model.base!.open();
+  const baseFiles = weights.some(({ name }) => referenced.has(name)) ? await model.base!.open() : [];
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
+  const isUnchanged = ({ name, quantized }: WeightMapping) =>
+    referenced.has(name) && quantized === undefined && !adapters.has(name);
+  const packed = options.convertsCopies ? undefined : packedExperts(pretrained, baseFiles, weights.filter(isUnchanged));
   const origin = originIn(model);
   // The weights of the base model may have been trained by an earlier stage.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
 
-  const stateDict: ExportedTensor[] = [];
-  for (const mapping of weights.filter(({ role }) => role !== 'adapter')) {
+  const stateDict: ExportedTensor[] = [...(packed?.values() ?? [])].flat().map((copyOf) => ({ ...copyOf, copyOf }));
+  for (const mapping of weights.filter(({ name, role }) => role !== 'adapter' && !packed?.has(name))) {
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = origin(mapping) !== 'base' || mapping.quantized !== undefined || isOfEarlierJob;
     const exportDtype = keepsDtypes ? await unusualDtypeOf(pretrained, stored, isTrained) : undefined;
@@ -222,12 +235,25 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const others = { ...pretrained.dtypes?.others, ...copies.widenedFrom };
   const otherDtypes = Object.keys(others).length > 0 ? others : undefined;
   const lineage = { base: hubBaseOf(pretrained), ...(!keepsDtypes && { dtype: baseDtypeOf(pretrained), otherDtypes }) };
+  const settings = packed === undefined ? withoutQuantization(pretrained.config) : pretrained.config;
   // transformers 4 calls it torch_dtype.
-  const config = { ...withOverrides(pretrained.config, untied), dtype, torch_dtype: dtype };
+  const config = { ...withOverrides(settings, untied), dtype, torch_dtype: dtype };
   return [
     ...shardedSafetensors(stateDict, { format: 'pt' }, options),
     jsonFile('config.json', withLineage(config, lineage)),
   ];
+}
+
+/**
+ * The codes and the scales of the weights in MXFP4, by the name of each weight. Undefined if there are none, or if one
+ * of them has changed: readers expect one format for all experts, and quantizing again would erase most of an update.
+ */
+function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchanged: readonly WeightMapping[]) {
+  const { files } = new StateDict(info, base, new TensorTable(base));
+  const names = new Map(unchanged.map(({ name, keys }) => [keys[0]!, name]));
+  const packed = files.tensors.filter(({ quantized }) => quantized?.format === 'mxfp4');
+  if (packed.length === 0 || !packed.every(({ name }) => names.has(name))) return undefined;
+  return new Map(packed.map(({ name, quantized }) => [names.get(name)!, [quantized!.codes, quantized!.scales]]));
 }
 
 /** The dtype of a weight in the files of the base model, if most weights have another. */
@@ -260,12 +286,13 @@ function withAdapters(
     // The adapters of experts and routers have the outputs first, and an embedding and a Conv1D their inputs.
     if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
     if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
-    return { left: transposed(b), right: transposed(a), scale };
+    return transposedUpdate({ left: a, right: b, scale });
   };
   const ofWholeWeight = adapters.get(mapping.name);
   if (ofWholeWeight !== undefined) {
     // A file may have a stack of experts as one entry, or an entry for each projection of each expert.
-    const updates = lowRanksOf(lowRankOf(ofWholeWeight), mapping.keys.length);
+    const ofMatrices = lowRanksOf(lowRankOf(ofWholeWeight), mapping.keys.length);
+    const updates = mapping.layout === 'transposedStack' ? ofMatrices.map(transposedUpdate) : ofMatrices;
     const count = updates.length / entries.length;
     const updatesOf = (at: number) => updates.slice(at * count, (at + 1) * count);
     return entries.map((entry, at) => ({ ...entry, updates: updatesOf(at), isTrained: true }));
@@ -279,9 +306,14 @@ function withAdapters(
   });
 }
 
+function transposedUpdate({ left, right, scale }: LowRank): LowRank {
+  return { left: transposed(right), right: transposed(left), scale };
+}
+
 /**
  * The tensors that training does not use, such as those for images. They stay in the files of the base model, and are
- * in no checkpoint. They keep their bytes, unless the adapter changes them or the user has asked for another dtype.
+ * in no checkpoint. They keep their bytes, unless they are quantized, the adapter changes them, or the user has asked
+ * for another dtype.
  * @returns also the original dtypes of the changed tensors, which an export of a later stage restores
  */
 async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies, onDownload }: ResolvedOptions) {
@@ -297,8 +329,8 @@ async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies,
   for (const { stored, values } of matchTensors(pretrained, new Map(), sources).copies) {
     const originalDtype = pretrained.dtypes?.others[stored.name] ?? dtypeOf(stored);
     const isChanged = values !== stored || originalDtype !== dtypeOf(stored);
-    if (isChanged) {
-      tensors.push({ ...values, exportDtype: keepsDtypes ? originalDtype : undefined, isTrained: true });
+    if (isChanged || stored.quantized !== undefined) {
+      tensors.push({ ...values, exportDtype: keepsDtypes ? originalDtype : undefined, isTrained: isChanged });
       widenedFrom[stored.name] = originalDtype;
     } else if (convertsCopies && isFloatType(stored.dtype)) {
       tensors.push({ ...stored, mayBeInfinite: true });
@@ -319,6 +351,7 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
 /** The values of a weight in the order of its entries in the state dict. */
 async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: ModelTensor, entryCount: number) {
   const [experts = 1, ...matrix] = tensor.shape;
+  if (layout === 'transposedStack') return transposedStack(tensor);
   // NF4 has the outputs first, but GPT-2's Conv1D the inputs.
   const hasPyTorchOrder = layout === 'transposed' || quantized === undefined;
   if (hasPyTorchOrder && 'chunks' in tensor && tensor.inPyTorchOrder) return await tensor.inPyTorchOrder();

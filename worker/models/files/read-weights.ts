@@ -176,7 +176,8 @@ export async function parseSafetensors(
     const offset = headerEnd + offsets[0];
     const bytes = offsets[1] - offsets[0];
     const values = isFloatType(dtype) ? { type: dtype, offset, elements: elementsOf(shape) } : undefined;
-    if (bytes < 0 || (values !== undefined && storedBytes(values) !== bytes))
+    const byteCount = /^(U8|F8_)/.test(dtype) ? elementsOf(shape) : bytes;
+    if (bytes < 0 || bytes !== (values === undefined ? byteCount : storedBytes(values)))
       throw new Error(`the size of ${name} does not match its shape`);
     if (offset + bytes > file.bytes) throw new Error(`it is truncated in tensor ${name}`);
     declaredBytes += bytes;

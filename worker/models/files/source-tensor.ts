@@ -11,6 +11,8 @@ export interface StreamedTensor extends TensorSpec {
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
     /** Set if the file has these very values in bfloat16. It is here, so that it cannot outlast an edit of them. */
     readBfloat16?: ReadBfloat16;
+    /** Set if these are the transposed matrices of that stack, so that transposing them again costs nothing. */
+    transposeOf?: ModelTensor;
   };
   /** Set if the tensor is read in these units, of which a smaller range would read more than its own values. */
   ranges?: (() => ElementRange[]) | undefined;
@@ -31,6 +33,8 @@ export interface FileTensor extends StreamedTensor {
   bytes: number;
   /** Fills `target` with the stored bytes of the tensor from `offset` on. */
   readBytes: (target: Uint8Array, offset: number) => Promise<void>;
+  /** Set if the files have these two tensors in its place. It then has values, but no bytes. */
+  quantized?: { format: 'fp8' | 'mxfp4'; codes: FileTensor; scales: FileTensor };
 }
 
 export type ModelTensor = StateTensor | StreamedTensor;

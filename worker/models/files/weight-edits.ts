@@ -120,13 +120,41 @@ export function transposed(tensor: ModelTensor): StreamedTensor {
   return converted(source, async () => source);
 }
 
+/** Transposes each matrix of `[matrices, rows, columns]`. Only the matrices that are being read are held in memory. */
+export function transposedStack(stack: ModelTensor): StreamedTensor {
+  const [count, rows, columns] = stack.shape as [number, number, number];
+  const shape = [count, columns, rows];
+  if ('chunks' in stack && stack.chunks.transposeOf) return partOf(stack.chunks.transposeOf, 0, shape);
+  const size = rows * columns;
+  // The ranks divide a stack anywhere, so a reader may never reach the end of a matrix. No matrix is therefore kept.
+  const recent = new Map<number, WeakRef<Promise<Float32Array>>>();
+  const transpose = (at: number) => {
+    const matrix = { name: stack.name, shape: [columns, rows] };
+    const source = { ...partOf(stack, at * size, matrix.shape), transposed: { outputs: rows, inputs: columns } };
+    const values = loadConverted(matrix, source);
+    recent.set(at, new WeakRef(values));
+    values.catch(() => recent.delete(at));
+    return values;
+  };
+  const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange(stack)) {
+    for (let at = Math.floor(first / size); at * size < end; at++) {
+      const values = await (recent.get(at)?.deref() ?? transpose(at));
+      yield values.subarray(Math.max(0, first - at * size), end - at * size);
+    }
+  };
+  chunks.transposeOf = stack;
+  return { name: stack.name, shape, chunks };
+}
+
 /** A weight after the transposition or quantization that its source asks for. It is held in memory. */
 export function converted({ name, shape }: TensorSpec, open: () => Promise<SourceTensor>): StreamedTensor {
-  return computed(name, shape, async () => {
-    const target = { name, shape, data: new Float32Array(elementsOf(shape)) };
-    await loadReads(planReads([await open()], wholeTensor), { targets: [target] });
-    return target.data;
-  });
+  return computed(name, shape, async () => await loadConverted({ name, shape }, await open()));
+}
+
+async function loadConverted({ name, shape }: TensorSpec, source: SourceTensor): Promise<Float32Array> {
+  const target = { name, shape, data: new Float32Array(elementsOf(shape)) };
+  await loadReads(planReads([source], wholeTensor), { targets: [target] });
+  return target.data;
 }
 
 /** `table.index_select(0, ids)`. */

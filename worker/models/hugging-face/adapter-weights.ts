@@ -132,7 +132,7 @@ export class AdapterWeights {
   mergedExperts(mapping: WeightMapping, stored: StreamedTensor): StreamedTensor {
     const { wasQuantized, updateKeys } = mapping;
     const stack = wasQuantized ? roundedToNf4(stored) : stored;
-    if (this.#hasExpertModules) return this.#mergedByExpert(mapping, stack);
+    if (this.#hasExpertModules && mapping.otherKeys !== undefined) return this.#mergedByExpert(mapping, stack);
     if (updateKeys === undefined) return stack;
     const [a, b] = updateKeys.map((key) => this.#takeOfExperts(key));
     if (a === undefined || b === undefined) {

@@ -20,7 +20,7 @@ import { digestBaseFiles, isWorthReferring } from './base-model.ts';
 import type { BuildOptions } from './build-model.ts';
 import { fromPretrained } from './from-pretrained.ts';
 import { fixture, readSafetensors, start } from './testing/fine-tune.ts';
-import { fetchWeights } from './weight-files.ts';
+import { fetchWeights, openStateDict } from './weight-files.ts';
 
 describe('a checkpoint that refers to its base model @integration', function () {
   this.timeout(300_000);
@@ -92,11 +92,35 @@ describe('a checkpoint that refers to its base model @integration', function () 
     assert.deepEqual(await exported(model, 'safetensors'), await exported(inMemory, 'safetensors'));
   }
 
-  for (const name of ['llama3', 'gpt2', 'qwen3_moe', 'gemma3-vision'])
+  for (const name of ['llama3', 'gpt2', 'qwen3_moe', 'gemma3-vision', 'mistral3-fp8', 'gpt_oss', 'gpt_oss-mxfp4'])
     it(`exports the bytes of the weights in memory: ${name}`, () => assertSameExports(name));
-  for (const name of ['gpt2', 'glm4_moe'])
-    it(`exports the bytes of the weights in memory, with QLoRA: ${name} ${name === 'gpt2' ? '@long' : '@native'}`, () =>
+  for (const name of ['gpt2', 'glm4_moe', 'qwen3_moe-fp8', 'gpt_oss-mxfp4'])
+    it(`exports the bytes of the weights in memory, with QLoRA: ${name} ${name === 'glm4_moe' ? '@native' : '@long'}`, () =>
       assertSameExports(name, { lora, quantization: 'nf4' }));
+
+  for (const [targetModules, options, isPacked] of [
+    [['q_proj'], { merge: true }, true],
+    [['q_proj'], { merge: true, dtype: 'float32' }, false],
+    [['down_proj'], { merge: true }, false],
+  ] as [string[], WriteOptions, boolean][])
+    it(`${isPacked ? 'keeps' : 'dequantizes'} MXFP4 with LoRA on ${targetModules} and ${JSON.stringify(options)}`, async () => {
+      const base = copyOf('gpt_oss-mxfp4');
+      const { file } = await save(base, { lora: { targetModules } });
+      const output = join(root, 'output');
+      await writeModel(output, (await loadModel(file)).model, ['huggingface'], storage, options);
+      const packedIn = async (name: string) => {
+        const packed = (await openStateDict({ name })).filter(({ dtype }) => dtype === 'U8');
+        const entries = await Array.fromAsync(packed, async (tensor) => {
+          const bytes = Buffer.alloc(tensor.bytes);
+          await tensor.readBytes(bytes, 0);
+          return [tensor.name, [tensor.shape, bytes]];
+        });
+        const { quantization_config } = JSON.parse(readFileSync(join(name, 'config.json'), 'utf8'));
+        return [Object.fromEntries(entries), quantization_config];
+      };
+      assert.deepEqual(await packedIn(output), isPacked ? await packedIn(base) : [{}, undefined]);
+      await load(output, {});
+    });
 
   it('exports its adapter without the base model, and merges only with the same files, wherever they are', async () => {
     const { file, inMemory } = await save(copyOf('llama3'));

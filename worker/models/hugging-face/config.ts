@@ -4,6 +4,7 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { type Architecture, architectures } from './architectures/architecture.ts';
 import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
+import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 
 import './architectures/bert.ts';
 import './architectures/gemma.ts';
@@ -11,6 +12,7 @@ import './architectures/gemma4.ts';
 import './architectures/glm.ts';
 import './architectures/glm-moe.ts';
 import './architectures/glm-moe-lite.ts';
+import './architectures/gpt-oss.ts';
 import './architectures/gpt2.ts';
 import './architectures/granite.ts';
 import './architectures/granite-hybrid.ts';
@@ -39,6 +41,7 @@ const common = z.object({
   initializer_range: z.number().positive().default(0.02),
   id2label: z.record(z.string(), z.string()).optional(),
   eos_token_id: z.unknown().optional(),
+  quantization_config: z.unknown().optional(),
 });
 
 /** Settings for bookkeeping, generation and the Trainer, which do not change the logits. */
@@ -65,7 +68,8 @@ export interface ParsedConfig {
  */
 export function parseConfig(name: string, json: Json): ParsedConfig {
   const text = textConfig(json);
-  if (json['quantization_config'] ?? text['quantization_config']) throw quantizedError(name);
+  const format = unreadableFormat(json);
+  if (format !== undefined) throw modelError(name, unreadableFormatProblem(format, json));
   const architecture = architectures.get(text['model_type']);
   if (architecture === undefined) throw modelError(name, unsupportedType(json, text['model_type']));
   const schemas = new Map<string, z.ZodType>(Object.entries(architecture.config.shape));
@@ -91,11 +95,6 @@ function unsupportedType(json: Json, type: unknown): string {
   // Only text models can be added, and not the multimodal models around them.
   if ('vision_config' in json && type === json['model_type']) return problem;
   return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
-}
-
-export function quantizedError(name: string): ProgramError {
-  const advice = 'use the unquantized model, and for QLoRA set lora and quantization: nf4';
-  return modelError(name, `the checkpoint is quantized, and such weights cannot be trained; ${advice}`);
 }
 
 /** transformers 4 writes a bare `Infinity`, which is not JSON. At the end of a line, it cannot be within a string. */

@@ -113,7 +113,7 @@ describe('fromPretrained', function () {
     }
   });
 
-  it('says that a checkpoint is quantized, also if its config.json does not', async () => {
+  it('refuses a quantized checkpoint whose config.json does not name a format that can be read', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'hayate-fp8-'));
     try {
       const config = JSON.parse(readFileSync(fixture('qwen3/config.json'), 'utf8'));
@@ -125,11 +125,13 @@ describe('fromPretrained', function () {
       });
       const size = new Uint8Array(BigUint64Array.of(BigInt(header.length)).buffer);
       writeFileSync(join(folder, 'model.safetensors'), Buffer.concat([size, Buffer.from(header), Buffer.alloc(196)]));
-      const message = `${folder}: the checkpoint is quantized, and such weights cannot be trained; use the unquantized model, and for QLoRA set lora and quantization: nf4`;
-      for (const overrides of [{}, { quantization_config: null }]) {
+      for (const [overrides, message] of [
+        [{}, /quantized with an unnamed method \(bits: 8\), .* for QLoRA set lora and quantization: nf4$/],
+        [{ quantization_config: null }, /q_proj.weight is in FP8, but config.json does not say so/],
+      ] as const) {
         const model = async () =>
           (await fromPretrained(folder, { config: overrides })).build(tf, { sequenceLength: 8 });
-        await assert.rejects(load(model), (error: Error) => error.message.endsWith(message));
+        await assert.rejects(load(model), message);
       }
     } finally {
       rmSync(folder, { recursive: true });

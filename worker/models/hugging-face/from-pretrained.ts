@@ -16,6 +16,7 @@ import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from
 import { imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
+import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 import { maxBytesOf, type Repository } from './repository.ts';
 import {
   loadChatTemplate,
@@ -53,6 +54,8 @@ export interface PretrainedModel extends ModelBuilder {
 
 /** The first byte of a SentencePiece model, which is a protocol buffer. */
 const sentencePieceTag = 0x0a;
+
+const cardFile = 'README.md';
 
 /** A program's functions are called several times, and must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
@@ -101,6 +104,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const throwMissing = (file: string): never => {
     throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
+  await requireReadableFormat(base, withOverrides(json ?? {}, options.config));
   const stated = overriddenConfig(name, json ?? throwMissing('config.json'), options.config);
   const listed = await list(base, 'model');
   const adapterTensors = adapter && (await list(adapter.repository, 'adapter'))?.tensors;
@@ -150,6 +154,15 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       return buildModel(tf, config, { ...origin, files }, buildOptions);
     },
   };
+}
+
+async function requireReadableFormat(repository: Repository, config: Json): Promise<void> {
+  const format = unreadableFormat(config, repository.names);
+  if (format === undefined) return;
+  const readCard = async () => String(readConfined((await repository.fetch([cardFile]))[0]!, maxBytesOf(cardFile)));
+  // The card only improves the advice, so a model without a readable one gets the same refusal.
+  const card = await readCard().catch(() => undefined);
+  throw modelError(repository.source.name, unreadableFormatProblem(format, config, card));
 }
 
 async function list(repository: Repository, kind: WeightsKind): Promise<ListedWeights | undefined> {

@@ -11,13 +11,11 @@ import {
 import { listNames, type WeightMatch } from '../files/initial-weights.ts';
 import { NonFiniteWeightError } from '../files/read-weights.ts';
 import type { FileTensor, SourceTensor } from '../files/source-tensor.ts';
-import { modelError, quantizedError } from './config.ts';
+import { modelError } from './config.ts';
 import { type ModelTensors, matchTensors, type TensorMatch } from './match-tensors.ts';
 import { openModelFiles } from './model-source.ts';
+import { isQuantized } from './quantization-config.ts';
 import { hasWeights, haveEqualValues, listWeights, openStateDict, type WeightsKind } from './weight-files.ts';
-
-/** The scales of FP8, GPTQ, AWQ, bitsandbytes and compressed-tensors. The values beside them are not even read. */
-const quantizationScales = /\.(weight_scale(_inv)?|scales|absmax|quant_map|SCB)$/;
 
 const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
 
@@ -25,11 +23,11 @@ const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || rol
 const minCheckedParameters = 2 ** 24;
 
 /**
- * Throws ProgramError if config.json declares more parameters than the weight files have bytes. The state buffer is
+ * Throws ProgramError if config.json declares more parameters than the weight files can hold. The state buffer is
  * allocated from the config alone, before the weights are downloaded.
  */
 export function checkDeclaredSize(
-  { source, weights, weightsBytes = Infinity }: PretrainedInfo,
+  { source, config, weights, weightsBytes = Infinity }: PretrainedInfo,
   layout: StateLayout,
 ): void {
   const backbone = new Set(
@@ -39,7 +37,8 @@ export function checkDeclaredSize(
   );
   const stored = allTensors(layout).filter(({ name }) => backbone.has(name));
   const parameters = stored.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
-  if (source === undefined || parameters <= Math.max(weightsBytes, minCheckedParameters)) return;
+  const maxParameters = isQuantized(config) ? 2 * weightsBytes : weightsBytes;
+  if (source === undefined || parameters <= Math.max(maxParameters, minCheckedParameters)) return;
   const sizes = `it declares ${parameters} parameters, but the files have ${formatBytes(weightsBytes)}`;
   throw modelError(source.name, `config.json does not match the weights: ${sizes}; download the whole model again`);
 }
@@ -54,7 +53,7 @@ export async function matchInitialWeights(info: PretrainedInfo, layout: StateLay
   const base = await openChecked(source, 'model');
   const adapter = source.adapter && (await openChecked(source.adapter, 'adapter'));
   const match = matchOrRefuse(info, layout, { base, adapter });
-  await requireEqualTies(info, match, base);
+  await requireEqualTies(info, match, adapter);
 
   const carried = match.table.withFate('copied').filter((tensor) => adapter?.includes(tensor));
   const sources = sourcesOf(info, match);
@@ -117,18 +116,17 @@ function sourcesOf(info: PretrainedInfo, { weights }: TensorMatch): Map<string, 
 
 function matchOrRefuse(info: PretrainedInfo, layout: StateLayout, tensors: ModelTensors): TensorMatch {
   const { name, adapter } = info.source!;
-  if (tensors.base.some((tensor) => quantizationScales.test(tensor.name))) throw quantizedError(name);
   const match = matchTensors(info, shapesOf(info, layout), tensors);
   if (match.problems.adapter.length > 0) throw modelError(adapter!.name, ...match.problems.adapter);
   if (match.problems.base.length > 0) throw modelError(name, ...match.problems.base);
   return match;
 }
 
-async function requireEqualTies({ source }: PretrainedInfo, { table }: TensorMatch, base: readonly FileTensor[]) {
+async function requireEqualTies({ source }: PretrainedInfo, { table }: TensorMatch, adapter: FileTensor[] = []) {
   for (const { original, copy } of table.tiedPairs) {
     if (await haveEqualValues(original, copy)) continue;
     const problem = `config.json ties ${copy.name} to ${original.name}, but their values differ`;
-    const name = base.includes(copy) ? source!.name : source!.adapter!.name;
+    const name = adapter.includes(copy) ? source!.adapter!.name : source!.name;
     throw modelError(name, `${problem}; set config: { tie_word_embeddings: false }`);
   }
 }

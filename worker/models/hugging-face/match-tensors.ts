@@ -10,7 +10,15 @@ import {
 import { listNames } from '../files/initial-weights.ts';
 import { isFloatType } from '../files/read-weights.ts';
 import type { FileTensor, SourceTensor, StreamedTensor } from '../files/source-tensor.ts';
-import { concatenated, partOf, roundedToNf4, selectRows, transposed, withMeanRows } from '../files/weight-edits.ts';
+import {
+  concatenated,
+  partOf,
+  roundedToNf4,
+  selectRows,
+  transposed,
+  transposedStack,
+  withMeanRows,
+} from '../files/weight-edits.ts';
 import { AdapterWeights } from './adapter-weights.ts';
 import { architectures } from './architectures/architecture.ts';
 import { textConfig } from './multimodal.ts';
@@ -85,16 +93,18 @@ export function matchTensors(
   const otherHeads = architectures.get(textConfig(info.config)['model_type'])?.otherHeads;
   const removed = mappings.filter(({ name, role }) => !shapes.has(name) && role !== 'adapter');
   const ofRemovedLayers = new Set(removed.flatMap(({ keys }) => keys.map((key) => stateDict.find(key))));
-  const withoutFate = () => tensors.base.filter((tensor) => table.fateOf(tensor) === undefined);
+  const withoutFate = () => stateDict.files.tensors.filter((tensor) => table.fateOf(tensor) === undefined);
   const unusedModules = withoutFate().filter((tensor) => ofRemovedLayers.has(tensor) || otherHeads?.test(tensor.name));
   for (const tensor of unusedModules) table.assign(tensor, 'replaced');
+  const unreadable = stateDict.files.problems;
+  const base = unreadable.length > 0 ? unreadable : baseProblems(matcher.lacking, withoutFate());
   return {
     table,
     weights,
     copies,
     missing: matcher.missing,
     unusedModules: unusedModules.map(({ name }) => name),
-    problems: { base: baseProblems(matcher.lacking, withoutFate()), adapter: adapter?.problems() ?? [] },
+    problems: { base, adapter: adapter?.problems() ?? [] },
   };
 }
 
@@ -147,7 +157,9 @@ class Matcher {
       return random;
     }
 
-    const parts = entries.map(({ values }) => values!);
+    const parts = entries.map(({ values }) =>
+      mapping.layout === 'transposedStack' ? transposedStack(values!) : values!,
+    );
     const whole = concatenated(mapping.name, shape, parts);
     const mergesExperts = mapping.isMerged && isOfExperts(mapping);
     const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
@@ -247,7 +259,9 @@ export function withOrigins(
       return { ...mapping, origin };
     }),
     dtypes: dtypesOf(info, [...weights.values()], shapes),
-    copiedFrom: [...new Set(copies.map(({ stored }) => stored.file))],
+    copiedFrom: [
+      ...new Set(copies.flatMap(({ stored }) => [stored.file, stored.quantized?.scales.file ?? stored.file])),
+    ],
     ...(carried.length > 0 && { carried: carried.map(({ name, shape }) => ({ name, shape })) }),
   };
 }

@@ -1,6 +1,7 @@
 import type { PretrainedInfo, WeightMapping } from '../../program/pretrained.ts';
 import type { FileTensor } from '../files/source-tensor.ts';
 import { isTextWeight, multimodalModels, textBackbone } from './multimodal.ts';
+import { DequantizedFiles } from './quantized-tensors.ts';
 import type { TensorTable } from './tensor-table.ts';
 
 /*
@@ -12,6 +13,7 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
   const [experts, rows, columns] = shape as [number, number, number];
   if (layout === 'stackedRows') return [{ name: keys[0]!, shape: [experts * rows, columns] }];
   if (layout === 'interleaved') return [{ name: keys[0]!, shape: [rows, columns * experts] }];
+  if (layout === 'transposedStack') return [{ name: keys[0]!, shape: [experts, columns, rows] }];
   if (keys[0]!.includes('*')) {
     const entriesOf = (expert: number) =>
       keys.map((key) => ({ name: key.replace('*', String(expert)), shape: [rows / keys.length, columns] }));
@@ -67,6 +69,8 @@ const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_track
 export class StateDict {
   /** The tensors that an export copies. */
   readonly copied: FileTensor[] = [];
+  /** The tensors of the files, dequantized and without those that a later shard replaces. */
+  readonly files: DequantizedFiles;
   readonly #byKey = new Map<string, FileTensor>();
 
   /** Records the fates that do not depend on the weights of the model. */
@@ -74,13 +78,15 @@ export class StateDict {
     const { savedKey = String } = multimodalModels.get(info.config['model_type']) ?? {};
     // transformers reads the shards in order and ignores the index, so the last tensor of a name wins.
     const lastOfName = new Map(tensors.map((tensor) => [tensor.name, tensor]));
-    for (const tensor of tensors) {
+    for (const tensor of tensors) if (lastOfName.get(tensor.name) !== tensor) table.assign(tensor, 'replaced');
+    const latest = tensors.filter((tensor) => lastOfName.get(tensor.name) === tensor);
+    this.files = new DequantizedFiles(info.config, latest, table);
+    for (const tensor of this.files.tensors) {
       // Early BERT checkpoints say gamma and beta.
       const key = savedKey(tensor.name)
         .replace(/\.gamma$/, '.weight')
         .replace(/\.beta$/, '.bias');
-      if (lastOfName.get(tensor.name) !== tensor) table.assign(tensor, 'replaced');
-      else if (isCopied(info, tensor.name)) this.copied.push(tensor);
+      if (isCopied(info, tensor.name)) this.copied.push(tensor);
       else if (buffers.test(key)) table.assign(tensor, 'buffer');
       else this.#byKey.set(key, tensor);
     }

@@ -6,11 +6,12 @@ import type { FileTensor } from '../files/source-tensor.ts';
  * - `loaded`: a weight of the model starts from it.
  * - `tied`: it repeats another tensor, as a stored output head repeats the embedding.
  * - `copied`: training does not use it, and the export has it. An example is a vision tower.
- * - `buffer`: it is a constant that transformers computes instead of loading it.
+ * - `dequantized`: it has the codes or the scales of a quantized tensor, which takes its place and has its own fate.
+ * - `buffer`: it is a constant that transformers computes instead of loading it, or the scale of an activation.
  * - `replaced`: transformers or PEFT also uses another tensor in its place: that of a later shard, one that the adapter
  *   has saved, or a new head.
  */
-export type Fate = 'loaded' | 'tied' | 'copied' | 'buffer' | 'replaced';
+export type Fate = 'loaded' | 'tied' | 'copied' | 'dequantized' | 'buffer' | 'replaced';
 
 /** The fate of each tensor in the files. A model is loaded only if no tensor is left without a fate. */
 export class TensorTable {

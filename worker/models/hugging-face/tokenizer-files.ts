@@ -104,7 +104,7 @@ export function withChatTemplate(
   given: string | undefined,
 ) {
   const chatTemplate = given ?? own.chatTemplate;
-  const stopTokenIds = [...new Set([...(own.stopTokenIds ?? []), ...endOfTurn(own, chatTemplate)])];
+  const stopTokenIds = [...new Set([...(own.stopTokenIds ?? []), ...endsOfTurns(own, chatTemplate)])];
   const published = [readJson(name, paths, generationFile), paths.has(generationFile) ? {} : json];
   const isStopping = stopTokenIds.every((id) => published.flatMap((each) => each['eos_token_id']).includes(id));
   const changed = (file: string, settings: Json) =>
@@ -121,9 +121,9 @@ export function withChatTemplate(
   return { tokenizer: { ...own, ...(chatTemplate !== undefined && { chatTemplate }), stopTokenIds }, changedFiles };
 }
 
-function endOfTurn(tokenizer: Tokenizer, chatTemplate: string | undefined): number[] {
+function endsOfTurns(tokenizer: Tokenizer, chatTemplate: string | undefined): number[] {
   try {
-    return chatTemplate === undefined ? [] : [new ChatTemplate(chatTemplate, tokenizer).endOfTurn() ?? []].flat();
+    return chatTemplate === undefined ? [] : new ChatTemplate(chatTemplate, tokenizer).endsOfTurns();
   } catch {
     // Rendering the data reports the template's errors, with the row.
     return [];

@@ -14,6 +14,8 @@ export interface AttentionCall {
   positions?: tf.Tensor;
   /** A bound on how often `positions` is 0 in a sample. */
   maxDocuments?: number | undefined;
+  /** `[heads]`. Each is one more score in the softmax of its head, unscaled and without a value. */
+  sinks?: tf.Tensor | undefined;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
   /** A causal query attends to at most this many keys, including its own. */
@@ -50,7 +52,7 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
  */
 export function cachedAttention(
   cache: DecodingCache,
-  { q, k, v, scale, window, layerName }: Pick<AttentionCall, 'q' | 'k' | 'v' | 'scale' | 'window' | 'layerName'>,
+  { q, k, v, sinks, scale, window, layerName }: Omit<AttentionCall, 'mask' | 'causal' | 'dropout'>,
   rotary: Rotary | undefined,
 ): tf.Tensor {
   const past = Math.min(cache.maxLength, window ?? Infinity) - 1;
@@ -61,12 +63,12 @@ export function cachedAttention(
     v: cache.withPast(v, past) as tf.Tensor4D,
   };
   const visibility = { causal: true, positions: cache.positions, window: past + 1, mask: undefined };
-  return plainAttention({ ...operands, ...visibility, scale, dropout: 0, layerName }, past);
+  return plainAttention({ ...operands, ...visibility, sinks, scale, dropout: 0, layerName }, past);
 }
 
 /** @param past the keys before that of the first query */
 function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
-  const { q, k, v, mask, scale, dropout } = call;
+  const { q, k, v, mask, sinks, scale, dropout } = call;
   const [batchSize, queries, heads, headDim] = q.shape;
   const [, keys, keyValueHeads] = k.shape;
   // The queries of a group are rows of one matrix, so keys and values are never repeated.
@@ -75,10 +77,16 @@ function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   const products = tf.matMul(grouped(swapHeads(tf.mul(q, scale))), grouped(swapHeads(k)), false, true);
   const scores = tf.reshape(products, [batchSize, heads, queries, keys]);
   const visible = visibleKeys(call, past);
-  const weights = tf.softmax(visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores);
+  const masked = visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores;
+  const weights = sinks ? softmaxWithSinks(masked, sinks) : tf.softmax(masked);
   const mixed = tf.matMul(grouped(dropout > 0 ? tf.dropout(weights, dropout) : weights), grouped(swapHeads(v)));
   const y = tf.reshape(mixed, [batchSize, heads, queries, headDim]);
   return swapHeads(mask && visible ? tf.mul(y, tf.max(visible, -1, true)) : y);
+}
+
+function softmaxWithSinks(scores: tf.Tensor, sinks: tf.Tensor): tf.Tensor {
+  const column = tf.add(tf.zeros(scores.shape.with(3, 1)), tf.reshape(sinks, [-1, 1, 1]));
+  return tf.slice(tf.softmax(tf.concat([scores, column], 3)), [0, 0, 0, 0], scores.shape);
 }
 
 /** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */

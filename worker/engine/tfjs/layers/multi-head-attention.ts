@@ -1,5 +1,5 @@
 import * as tf from '@tensorflow/tfjs-core';
-import { initializers, type Shape } from '@tensorflow/tfjs-layers';
+import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 import { decodingCache } from './decoding-cache.ts';
 import { cachedAttention, dotProductAttention } from './dot-product-attention.ts';
@@ -48,6 +48,11 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
    * Default: false.
    */
   outputGate?: boolean;
+  /**
+   * Whether each query head has a learned logit, `sinks`, that joins its softmax and has no value, as in gpt-oss. A
+   * head can then attend to nothing. Default: false.
+   */
+  useSinks?: boolean;
   /** Whether the projections have biases. Default: true. */
   useBias?: boolean;
   /** For the output projection. Default: `useBias`. */
@@ -72,6 +77,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
   private isCrossAttention = false;
   private projectInputs!: (x: tf.Tensor, context: tf.Tensor, training: boolean) => tf.Tensor[];
   private projectOutput!: Projection;
+  private sinks: LayerVariable | undefined;
   private readonly norms = new Map<'q' | 'k', Normalization>();
   private readonly adapters = new Map<LoraTarget, Adapter>();
 
@@ -95,6 +101,8 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
     }
     this.projectOutput = this.projection('output', outputUnits, x[2], outputInitializer);
     this.buildNorms();
+    if (this.options.useSinks)
+      this.sinks = this.createWeight('sinks', [numHeads], undefined, { trainable: this.options.lora === undefined });
     const keys = [(context ?? x)[2], keyUnits] as const;
     this.buildAdapters({
       q: [x[2], queryUnits],
@@ -139,6 +147,7 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       v: heads(this.adapt('v', context, v, training), context),
       mask: explicitMask ? tf.notEqual(tf.cast(explicitMask, 'float32'), 0) : kerasMask,
       ...(positions && { positions, maxDocuments: this.options.maxDocuments }),
+      sinks: this.sinks?.read(),
       causal,
       window: slidingWindow < length ? slidingWindow : undefined,
       scale: this.options.scale ?? this.headDim ** -0.5,

@@ -37,12 +37,13 @@ function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   return tf.split(x, sizes, 3);
 }
 
-/** The same for adjacent features. */
+/** Like {@link splitHalves}, for pairs of adjacent features. */
 function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const unrotated = x.shape[3] - 2 * pairs;
   const [rotated, ...rest] = unrotated > 0 ? tf.split(x, [2 * pairs, unrotated], 3) : [x];
-  const columns = tf.split(tf.reshape(rotated!, [-1, pairs, 2]), 2, 2);
-  return [...columns.map((column) => tf.reshape(column, x.shape.with(3, pairs))), ...rest];
+  // Splitting the pairs themselves would take the eager engines one call for each value.
+  const halves = tf.transpose(tf.reshape(rotated!, [-1, pairs, 2]), [0, 2, 1]);
+  return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }
 
 /** The layers of a model share one or two pairs of tables, and computing them would dominate tracing. */

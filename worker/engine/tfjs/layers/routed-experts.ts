@@ -24,6 +24,7 @@ export interface RoutingOptions {
 
 export type ExpertProjection = 'gate_up' | 'up' | 'down';
 type LoraTarget = ExpertProjection | 'router';
+type BiasedPart = Exclude<LoraTarget, 'up'>;
 type LoraSize = { rank: number; alpha?: number | undefined };
 
 export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
@@ -37,6 +38,13 @@ export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'relu2' | 'tanh';
   /** Whether an expert computes down(activation(gate) · up), or else down(activation(up)). Default: true. */
   gated?: boolean;
+  /**
+   * Replaces `activation` with that of gpt-oss: (u + 1) · g · sigmoid(`alpha` · g), where the gate g is at most `limit`
+   * and u is within ±`limit`. The outputs of `gate_up` then alternate between g and u. Default: none.
+   */
+  clampedSwiGlu?: { alpha: number; limit: number };
+  /** Whether the router and both projections have biases. Default: false. */
+  useBias?: boolean;
   /** The factor of the load-balancing loss, like `router_aux_loss_coef` of transformers. Default: 0. */
   loadBalancingWeight?: number;
   /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
@@ -81,12 +89,15 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   private logits!: (rows: tf.Tensor) => tf.Tensor;
   private selectionBias: LayerVariable | undefined;
   private expertScale: LayerVariable | undefined;
+  private biases: Record<BiasedPart, LayerVariable> | undefined;
   private up!: Projection;
   private down!: Projection;
 
   override build(shapes: Shape | Shape[]): void {
     const { numExperts, units, activation = 'swish', useSelectionBias, useExpertScale, lora } = this.options;
     const { gated = true } = this.options;
+    if (!gated && (this.options.useBias || this.options.clampedSwiGlu))
+      throw new TypeError(`${this.name}: useBias and clampedSwiGlu need gated experts`);
     const features = this.computeOutputShape(shapes).at(-1) as number;
     const routerFeatures = shapes.flat().at(-1) as number;
     const trainable = lora === undefined;
@@ -100,6 +111,10 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     this.logits = this.routerLogits(router, routerFeatures);
     this.up = gated ? this.projection('gate_up', features, 2 * units) : this.projection('up', features, units);
     this.down = this.projection('down', units, features);
+    const bias = (name: BiasedPart, ...shape: number[]) =>
+      this.createWeight(`${name}_bias`, [numExperts, ...shape], undefined, { trainable });
+    if (this.options.useBias)
+      this.biases = { router: bias('router'), gate_up: bias('gate_up', 2 * units), down: bias('down', features) };
     this.built = true;
   }
 
@@ -113,22 +128,46 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   protected forward([x, routerInput = x]: [tf.Tensor, ...tf.Tensor[]]): tf.Tensor {
     const rowsOf = (tensor: tf.Tensor) => tf.reshape(tensor, [-1, tensor.shape.at(-1) as number]);
     const { experts, weights } = this.route(rowsOf(routerInput));
-    const activated = this.activate(this.up(rowsOf(x), experts));
+    const gateUp = this.withGateUpBias(this.up(rowsOf(x), experts), experts);
     // The weights multiply the input of the last projection, so the backward pass needs no output of a single expert.
-    const hidden = tf.mul(activated, tf.expandDims(weights, 2));
-    return tf.reshape(this.down(hidden, experts), x.shape);
+    const hidden = tf.mul(this.activate(gateUp), tf.expandDims(weights, 2));
+    return tf.reshape(this.withDownBias(this.down(hidden, experts), experts, weights), x.shape);
   }
 
-  private activate(projected: tf.Tensor): tf.Tensor {
-    if (this.options.gated === false) return this.activation.apply(projected);
-    const [gate, up] = tf.split(projected, 2, 2) as [tf.Tensor, tf.Tensor];
-    return tf.mul(this.activation.apply(gate), up);
+  /** From `[tokens, topK, 2 × units]` to `[tokens, topK, units]`. Without a gate, the input has that shape too. */
+  private activate(gateUp: tf.Tensor): tf.Tensor {
+    if (this.options.gated === false) return this.activation.apply(gateUp);
+    if (this.options.clampedSwiGlu === undefined) {
+      const [gate, up] = tf.split(gateUp, 2, 2) as [tf.Tensor, tf.Tensor];
+      return tf.mul(this.activation.apply(gate), up);
+    }
+    const { alpha, limit } = this.options.clampedSwiGlu;
+    // Splitting the pairs themselves would take the eager engines one call for each value.
+    const halves = tf.transpose(tf.reshape(gateUp, [-1, this.options.units, 2]), [0, 2, 1]);
+    const [gate, up] = tf.split(tf.reshape(halves, gateUp.shape), 2, 2);
+    const capped = tf.minimum(gate!, limit);
+    return tf.mul(tf.add(tf.clipByValue(up!, -limit, limit), 1), tf.mul(capped, tf.sigmoid(tf.mul(capped, alpha))));
+  }
+
+  /** A matmul selects the biases, since the gradient of a gather is not deterministic on GPUs. */
+  private withGateUpBias(gateUp: tf.Tensor, experts: tf.Tensor): tf.Tensor {
+    if (this.biases === undefined) return gateUp;
+    const isChosen = tf.oneHot(tf.reshape(experts, [-1]), this.options.numExperts, 1, 0, 'float32');
+    return tf.add(gateUp, tf.reshape(tf.matMul(isChosen, this.biases.gate_up.read()), gateUp.shape));
+  }
+
+  /** The bias is part of an expert's output, so the expert's weight multiplies it too. */
+  private withDownBias(sums: tf.Tensor, experts: tf.Tensor, weights: tf.Tensor): tf.Tensor {
+    if (this.biases === undefined) return sums;
+    const isChosen = tf.oneHot(experts, this.options.numExperts, 1, 0, 'float32');
+    const ofAllExperts = tf.sum(tf.mul(isChosen, tf.expandDims(weights, 2)), 1);
+    return tf.add(sums, tf.matMul(ofAllExperts, this.biases.down.read()));
   }
 
   /** Returns the experts of each row and their weights, both `[tokens, topK]`. */
   private route(rows: tf.Tensor): { experts: tf.Tensor; weights: tf.Tensor } {
     const { numExperts, scoring = 'softmax', normalize = true, scale = 1, loadBalancingWeight = 0 } = this.options;
-    const logits = this.logits(rows);
+    const logits = this.biases ? tf.add(this.logits(rows), this.biases.router.read()) : this.logits(rows);
     const scores = scoring === 'softmax' ? tf.softmax(logits) : tf.sigmoid(logits);
     const experts = withoutGradient(scores, () => this.choose(scores));
     const probabilities = scoring === 'softmax' ? scores : normalized(scores);

@@ -17,7 +17,7 @@ import {
   relativeError,
 } from '../testing/fine-tune.ts';
 
-const hasExperts = (name: string) => /moe|mixtral|qwen3_next|nemotron/.test(name);
+const hasExperts = (name: string) => /moe|mixtral|qwen3_next|nemotron|gpt_oss/.test(name);
 
 /** Of the models that do not have two. */
 const attentionLayers: Readonly<Record<string, number>> = {
@@ -89,7 +89,7 @@ describe('tiny Hugging Face checkpoints', function () {
     it(`${name}: logits, three AdamW steps and the export match transformers${hasExperts(name) ? ' @integration' : ''}`, () =>
       assertMatches(name, 'wasm'));
 
-    it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed', 'glm4_moe-lora'].includes(name) ? '@native' : '@long'}`, async () => {
+    it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed', 'glm4_moe-lora', 'gpt_oss-packed'].includes(name) ? '@native' : '@long'}`, async () => {
       const given = cases[name]!;
       const { captured } = await assertMatches(name, 'xla');
       assert.equal(

@@ -110,7 +110,7 @@ export function decoder(
 export interface SelfAttentionOptions
   extends Pick<
     MultiHeadAttentionOptions,
-    'useBias' | 'useOutputBias' | 'slidingWindow' | 'qkNorm' | 'scale' | 'outputGate' | 'temperature'
+    'useBias' | 'useOutputBias' | 'slidingWindow' | 'qkNorm' | 'scale' | 'outputGate' | 'temperature' | 'useSinks'
   > {
   /** The rotary embeddings, or false for none. Default: those of config.json. */
   rope?: RopeParameters | false | undefined;

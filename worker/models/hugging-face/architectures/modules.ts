@@ -66,13 +66,15 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
 /** Options of the experts of a layer. */
 export interface ExpertsOptions
   extends RoutingOptions,
-    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight'> {
+    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight' | 'useBias' | 'clampedSwiGlu'> {
   /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
   router: string;
   /** The router's matrix within that module. Default: `weight`. */
   routerKey?: string;
   /** Of the experts, by its name in config.json. */
   activation: Activation;
+  /** Whether the parameters are `[experts, inputs, outputs]`, as in gpt-oss. Default: false. */
+  isTransposed?: boolean;
 }
 
 type ExpertsTarget = NonNullable<RoutedExpertsOptions['lora']>['targets'][number];
@@ -180,6 +182,7 @@ export class Modules {
     if (useBias) mapInputs('bias', 'bias', 'same');
     if (useOutputBias) this.#map(name, { output_bias: `${projections.output}.bias` });
     if (options.qkNorm) this.#map(name, { q_gamma: 'q_norm.weight', k_gamma: 'k_norm.weight' });
+    if (options.useSinks) this.#map(name, { sinks: 'sinks' });
 
     const adapted = Object.entries(projections).filter(
       ([, module]) => this.#select(`${name}.${module}`, 'attention').treatment === 'adapted',
@@ -230,7 +233,7 @@ export class Modules {
   }
 
   /** {@link routedExperts}, with the parameters `gate_up_proj` or `up_proj`, and `down_proj` of `name`. */
-  experts(name: string, { router, routerKey = 'weight', activation, ...options }: ExpertsOptions): Layer {
+  experts(name: string, { router, routerKey = 'weight', activation, isTransposed, ...options }: ExpertsOptions): Layer {
     const {
       lora,
       mergedLora,
@@ -241,6 +244,10 @@ export class Modules {
     if (lora?.isToBeSaved(router))
       lora.refuse('LoRA cannot train the routers; remove them from modulesToSave, or remove lora to train all weights');
     map('router', `${router}.${routerKey}`, { otherKeys: [] });
+    if (options.useBias) {
+      map('router_bias', `${router}.bias`);
+      this.#map(name, { gate_up_bias: 'gate_up_proj_bias', down_bias: 'down_proj_bias' });
+    }
     if (options.useSelectionBias) map('selection_bias', `${router}.e_score_correction_bias`);
     if (options.useExpertScale) map('expert_scale', `${router}.per_expert_scale`);
 
@@ -265,8 +272,9 @@ export class Modules {
       const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
       const updateKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
       const isAdapted = targets.includes(projection);
+      const keysOfEachExpert = projection.split('_').map((part) => `${name}.*.${part}_proj.weight`);
       map(`${projection}_kernel`, `${name}.${projection}_proj`, {
-        otherKeys: [projection.split('_').map((part) => `${name}.*.${part}_proj.weight`)],
+        ...(isTransposed ? { layout: 'transposedStack' } : { otherKeys: [keysOfEachExpert] }),
         ...(isAdapted && mergedLora && { updateKeys }),
       });
       if (isAdapted && lora) mapAdapter(projection, `${name}.${projection}_proj`, wrapper);

@@ -21,6 +21,10 @@ import torch
 import transformers
 from safetensors.torch import load_file, save_file
 
+from quantized_files import dequantizing_config, quantize
+
+# The formats of the fixtures whose files are quantized.
+QUANTIZED = {"qwen3_moe-fp8": "fp8-block", "mistral3-fp8": "fp8-tensor", "qwen2-fp8": "compressed-channel", "gpt_oss-mxfp4": "mxfp4"}
 OTHER_MODALITIES = r"visual|vision_\w+|multi_modal_projector|embed_vision|embed_audio"
 
 
@@ -43,6 +47,7 @@ def batch_of(config, length=8):
 
 def load(name, **options):
     model_class = getattr(transformers, transformers.AutoConfig.from_pretrained(name).architectures[0])
+    options.setdefault("config", dequantizing_config(name))
     # The grouped matmul of PyTorch needs aligned sizes.
     return model_class.from_pretrained(name, dtype=torch.float32, experts_implementation="eager", output_loading_info=True, **options)
 
@@ -123,7 +128,7 @@ def fine_tune(case):
 
 def load_export(case, export):
     if "targetModules" in case:
-        config = transformers.AutoConfig.from_pretrained(f"{export}/base_config.json")
+        config = dequantizing_config(f"{export}/base_config.json")
         model = peft.PeftModel.from_pretrained(load(case["model"], config=config)[0], export)
         assert set(peft.get_peft_model_state_dict(model, save_embedding_layers=False)) == set(load_file(f"{export}/adapter_model.safetensors"))
     else:
@@ -257,6 +262,14 @@ def tiny_models():
     config = t.MuseGlimmerConfig(text_config=text | glimmer, vision_config=tower, out_hidden_size=32, projector_hidden_size=4)
     yield "muse_glimmer", t.MuseGlimmerForConditionalGeneration(config)
 
+    # The limit is so low that it clamps many values.
+    oss = text | top2 | {"head_dim": 4, "num_attention_heads": 4, "num_key_value_heads": 2, "sliding_window": 3, "swiglu_limit": 0.6}
+    oss |= {"num_local_experts": 3, "rope_parameters": yarn | {"truncate": False}, "max_position_embeddings": 256}
+    yield "gpt_oss", t.GptOssForCausalLM(t.GptOssConfig(**oss | {"intermediate_size": 5}))
+    yield "gpt_oss-mxfp4", t.GptOssForCausalLM(t.GptOssConfig(**oss | {"hidden_size": 32, "intermediate_size": 96})).bfloat16()
+    yield "qwen3_moe-fp8", t.Qwen3MoeForCausalLM(t.Qwen3MoeConfig(**text | top2, num_experts=3, moe_intermediate_size=12)).bfloat16()
+    yield "mistral3-fp8", t.Mistral3ForConditionalGeneration(t.Mistral3Config(text_config=ministral, vision_config=vision)).bfloat16()
+    yield "qwen2-fp8", t.Qwen2ForCausalLM(t.Qwen2Config(**text)).bfloat16()
     yield "mixtral", t.MixtralForCausalLM(t.MixtralConfig(**text | top2, num_local_experts=3))
     routing = {"n_routed_experts": 4, "num_experts_per_tok": 1, "norm_topk_prob": False}
     collapsed = t.Glm4MoeForCausalLM(t.Glm4MoeConfig(**text, **routing, **glm))
@@ -300,6 +313,8 @@ def fixtures(only=""):
                 weight.copy_(torch.linspace(-6, 1, len(weight)))
         model.save_pretrained(root / name, max_shard_size="3KB" if name == "llama3" else "1GB")
         (root / name / "generation_config.json").unlink(missing_ok=True)
+        if name in QUANTIZED:
+            quantize(root / name, QUANTIZED[name])
     if not only:
         save_processors_and_completions(root)
     for name, case in json.loads((root.parent / "cases.json").read_text()).items():

@@ -19,10 +19,13 @@ interface Problem {
   packed?: boolean;
   maxDocuments?: number;
   window?: number;
+  sinks?: boolean;
+  /** Latent attention pads smaller values with zeros. Default: `headSize`. */
+  valueSize?: number;
 }
 
 const [batch, heads] = [4, 4];
-const names = ['y', 'dq', 'dk', 'dv'];
+const names = ['y', 'dq', 'dk', 'dv', 'dSinks'];
 
 /** The samples have right padding, left padding, holes and no keys at all. */
 const isAttended = (sample: number, key: number, keys: number) =>
@@ -31,12 +34,21 @@ const isAttended = (sample: number, key: number, keys: number) =>
 /** Each sample has documents of another length. */
 const positionOf = (sample: number, query: number, queries: number) => query % Math.ceil(queries / (sample + 1) ** 2);
 
-/** From q, k, v, dy and the mask or the positions to y, dq, dk and dv. */
+/** From q, k, v, dy, the mask or the positions, and the sinks to y and the gradients. */
 function computationOf(problem: Problem): Computation {
-  const { queries, keys, keyHeads, headSize, causal = false, masked, packed, window, maxDocuments } = problem;
+  const { queries, keys, keyHeads, headSize, causal = false, masked, packed, window, maxDocuments, sinks } = problem;
   const q: TensorType = { shape: [batch, queries, heads, headSize], type: 'f32' };
   const k: TensorType = { shape: [batch, keys, keyHeads, headSize], type: 'f32' };
-  const inputs = { q: 0, k: 1, v: 2, ...(masked && { mask: 4 }), ...(packed && { positions: 4 }) };
+  const inputs = {
+    q: 0,
+    k: 1,
+    v: 2,
+    ...(masked && { mask: 4 }),
+    ...(packed && { positions: 4 }),
+    ...(sinks && { sinks: 10 }),
+  };
+  const ofHeads: TensorType = { shape: [heads], type: 'f32' };
+  const gradients = sinks ? [7, 8, 9, 11] : [7, 8, 9];
   const attrs = { causal, scale: headSize ** -0.5, ...(window && { window }), maxDocuments };
   return {
     values: [
@@ -50,13 +62,15 @@ function computationOf(problem: Problem): Computation {
       q,
       k,
       k,
+      ofHeads,
+      ofHeads,
     ],
-    parameters: range(5),
+    parameters: [...range(5), 10],
     calls: [
       { kernel: 'Attention', inputs, attrs, outputs: [5, 6] },
-      { kernel: 'AttentionGrad', inputs: { ...inputs, y: 5, logSumExp: 6, dy: 3 }, attrs, outputs: [7, 8, 9] },
+      { kernel: 'AttentionGrad', inputs: { ...inputs, y: 5, logSumExp: 6, dy: 3 }, attrs, outputs: gradients },
     ],
-    results: [5, 7, 8, 9],
+    results: [5, ...gradients],
     updates: [],
   };
 }
@@ -64,8 +78,13 @@ function computationOf(problem: Problem): Computation {
 function operandsOf(problem: Problem): Float32Array[] {
   const random = generator(3);
   const sample = ({ shape }: TensorType) => Float32Array.from({ length: elementsOf(shape) }, () => 3 * random() - 1.5);
-  return computationOf(problem).values.slice(0, 4).map(sample).map(truncateToBfloat16);
+  const { headSize, valueSize = headSize } = problem;
+  const [q, k, ...ofValues] = computationOf(problem).values.slice(0, 4).map(sample).map(truncateToBfloat16);
+  return [q!, k!, ...ofValues.map((values) => values.map((value, at) => (at % headSize < valueSize ? value : 0)))];
 }
+
+/** They take from almost none to most of the probability. */
+const sinkLogits = [-2, 0.5, 3, 6];
 
 function run(
   client: PjrtClient,
@@ -82,7 +101,11 @@ function run(
   return runComputation(
     client,
     computation,
-    [...operandsOf(problem), problem.packed ? Int32Array.from(positions) : Uint8Array.from(mask, Number)],
+    [
+      ...operandsOf(problem),
+      problem.packed ? Int32Array.from(positions) : Uint8Array.from(mask, Number),
+      Float32Array.from(sinkLogits),
+    ],
     precision,
   );
 }
@@ -91,7 +114,7 @@ const total = (terms: number[]) => terms.reduce((a, b) => a + b, 0);
 
 function formula(
   { queries, keys, keyHeads, headSize, causal, masked, packed, window = Infinity }: Problem,
-  [q, k, v]: number[][],
+  [q, k, v, sinks]: number[][],
 ): number[] {
   return range(batch * queries * heads).flatMap((row) => {
     const [sample, query, head] = [Math.floor(row / heads / queries), Math.floor(row / heads) % queries, row % heads];
@@ -102,19 +125,21 @@ function formula(
       .map((key) => ((sample * keys + key) * keyHeads + Math.floor(head / (heads / keyHeads))) * headSize);
     const scores = offsets.map((at) => total(range(headSize).map((d) => q![row * headSize + d]! * k![at + d]!)));
     const weights = scores.map((score) => Math.exp(score / Math.sqrt(headSize)));
-    return range(headSize).map((d) => total(offsets.map((at, i) => (v![at + d]! * weights[i]!) / total(weights))));
+    const denominator = total(weights) + Math.exp(sinks?.[head] ?? -Infinity);
+    return range(headSize).map((d) => total(offsets.map((at, i) => (v![at + d]! * weights[i]!) / denominator)));
   });
 }
 
 /** y, and its gradients by finite differences in float64. */
 function reference(problem: Problem): number[][] {
-  const operands = operandsOf(problem).map((values) => [...values]);
+  const [q, k, v, dys] = operandsOf(problem).map((values) => [...values]);
+  const operands = [q!, k!, v!, ...(problem.sinks ? [sinkLogits] : [])];
   const y = formula(problem, operands);
   const step = 1e-7;
-  const gradients = operands.slice(0, 3).map((values, which) =>
+  const gradients = operands.map((values, which) =>
     values.map((value, at) => {
       const moved = formula(problem, operands.with(which, values.with(at, value + step)));
-      return total(operands[3]!.map((dy, i) => dy * (moved[i]! - y[i]!))) / step;
+      return total(dys!.map((dy, i) => dy * (moved[i]! - y[i]!))) / step;
     }),
   );
   return [y, ...gradients];
@@ -178,6 +203,13 @@ describe('the choice of an attention kernel', () => {
       assert.equal(lowerComputation(bounded, { ...hopper, ...change }).text.match(/fmhaScaleBias/g)?.length, 2);
   });
 
+  it('is the same cuDNN call with sinks as without them', () => {
+    const calls = (sinks: boolean) =>
+      lowerComputation(computationOf({ ...problem, sinks }), hopper).text.match(/call_target_name.*/g);
+    assert.equal(calls(true)?.length, 2);
+    assert.deepEqual(calls(true), calls(false));
+  });
+
   const fallbacks: [Partial<Problem & Target>, RegExp][] = [
     [{ headSize: 20 }, /multiple of 8 and at most 256, but is 20/],
     [{ headSize: 160, computeCapability: 8 }, /at most 128/],
@@ -215,13 +247,15 @@ describe('plain attention @native', () => {
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3 },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3, packed: true },
     { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 2, masked: true },
+    { queries: 5, keys: 5, keyHeads: 2, headSize: 2, causal: true, window: 3, packed: true, sinks: true },
+    { queries: 3, keys: 5, keyHeads: 1, headSize: 2, masked: true, sinks: true },
   ]) {
     it(`matches the formula and its finite differences for ${JSON.stringify(problem)}`, () => {
       const expected = reference(problem);
       for (const precision of ['float32', 'bfloat16'] as const) {
         const { outputs } = run(client, problem, precision);
-        names.forEach((name, at) =>
-          assertClose(outputs[at]!.data, expected[at]!, precision === 'float32' ? 1e-5 : 2e-2, name),
+        expected.forEach((values, at) =>
+          assertClose(outputs[at]!.data, values, precision === 'float32' ? 1e-5 : 2e-2, names[at]!),
         );
       }
     }).timeout(120_000);
@@ -253,7 +287,7 @@ describe('cuDNN attention @gpu', () => {
     it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {
       const [fused, plain] = [run(client, problem, 'bfloat16'), run(client, problem, 'float32')];
       assert.equal(fused.notes.length, problem.headSize === 20 ? 1 : 0);
-      names.forEach((name, at) => assertClose(fused.outputs[at]!.data, plain.outputs[at]!.data, 2e-2, name));
+      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]!));
     }).timeout(120_000);
   }
 
@@ -272,7 +306,7 @@ describe('cuDNN attention @gpu', () => {
     const mixed = { ...fused, calls: fused.calls.with(1, { ...fused.calls[1]!, isFloat32: true }) };
     const [actual, plain] = [run(client, problem, 'bfloat16', mixed), run(client, problem, 'float32')];
     assert.equal(actual.notes.length, 1);
-    names.forEach((name, at) => assertClose(actual.outputs[at]!.data, plain.outputs[at]!.data, 2e-2, name));
+    plain.outputs.forEach(({ data }, at) => assertClose(actual.outputs[at]!.data, data, 2e-2, names[at]!));
   }).timeout(120_000);
 
   it('gives NaN for more documents than its offsets hold', function () {
@@ -280,4 +314,33 @@ describe('cuDNN attention @gpu', () => {
     const problem = { queries: 64, keys: 64, keyHeads: 4, headSize: 64, causal: true, packed: true, maxDocuments: 2 };
     assert.ok(Number.isNaN(run(client, problem, 'bfloat16').outputs[0]!.data[0]));
   }).timeout(120_000);
+});
+
+describe('sinks and latent attention on cuDNN @gpu', () => {
+  let client: PjrtClient;
+  before(function () {
+    if (testSettings.device !== 'gpu') skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
+    client = openTestClient(this);
+  });
+  after(() => client?.dispose());
+
+  const causal = { queries: 512, keys: 512, causal: true };
+  const packed = { packed: true, maxDocuments: 16 };
+  const withSinks = { ...causal, keyHeads: 2, headSize: 64, sinks: true };
+  for (const problem of [
+    withSinks,
+    { ...withSinks, window: 128, ...packed },
+    { ...withSinks, window: 128, packed: true },
+    // The heads of DeepSeek-V3 and of GLM-4.7-Flash.
+    { ...causal, keyHeads: 4, headSize: 192, valueSize: 128, ...packed },
+    { ...causal, keyHeads: 4, headSize: 256, ...packed },
+  ]) {
+    it(`match plain attention in float32 for ${JSON.stringify(problem)}`, () => {
+      const fused = run(client, problem, 'bfloat16');
+      const plain = run(client, problem, 'float32');
+      const isFused = problem.headSize <= 128 || Math.floor(client.computeCapability) === 9;
+      assert.equal(fused.notes.length, isFused ? 0 : 1);
+      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]!));
+    }).timeout(120_000);
+  }
 });

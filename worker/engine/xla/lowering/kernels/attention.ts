@@ -7,6 +7,7 @@ import {
   einsum,
   exp,
   log,
+  max,
   mul,
   type Precision,
   reduce,
@@ -29,7 +30,7 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 import { PackedDocuments } from './packed-documents.ts';
 import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 
-type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions'>;
+type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
 /** Finite, and a power of two so that cuDNN's online softmax rescales it without rounding. */
@@ -136,11 +137,31 @@ function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOpera
   ];
 }
 
+/**
+ * Adds a sink for each head, [H], to the results of an attention without sinks. A sink only enlarges the denominator of
+ * the softmax. With these results, the unchanged backward pass gives the exact gradients of q, k and v.
+ */
+function withSinks([y, logSumExp]: [Tensor, Tensor], sinks: Tensor): Tensor[] {
+  const ofQueries = broadcast(f32(sinks), logSumExp.shape, [1]);
+  const larger = max(logSumExp, ofQueries);
+  const total = add(larger, log(add(exp(sub(logSumExp, larger)), exp(sub(ofQueries, larger)))));
+  const shareOfKeys = transpose(exp(sub(logSumExp, total)), [0, 2, 1]);
+  return [mul(f32(y), broadcast(shareOfKeys, y.shape, [0, 1, 2])), total];
+}
+
+/** The sum of −p · (dy · y) over all queries, where p is the probability of the sink. */
+function sinksGrad(sinks: Tensor, { y, dy, logSumExp }: BackwardOperands): Tensor {
+  const probabilities = exp(sub(broadcast(f32(sinks), logSumExp.shape, [1]), logSumExp));
+  const delta = transpose(sum(mul(f32(dy), f32(y)), [3]), [0, 2, 1]);
+  return mul(sum(mul(probabilities, delta), [0, 2]), -1);
+}
+
 /** Scaled dot-product attention (Vaswani et al., 2017). `mask` is [B, S] and true for the keys to attend to. */
 function attention(inputs: AttentionInputs, attrs: AttentionAttrs, context: Context): Tensor[] {
   const choice = choose(inputs, attrs, context);
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, choice);
-  const outputs = choice.kernel === 'cudnn' ? cudnnAttention(operands) : plainAttention(operands, context.precision);
+  const ofKeys = choice.kernel === 'cudnn' ? cudnnAttention(operands) : plainAttention(operands, context.precision);
+  const outputs = inputs.sinks === undefined ? ofKeys : withSinks(ofKeys as [Tensor, Tensor], inputs.sinks);
   return outputs.with(0, zeroEmptyQueries(outputs[0] as Tensor));
 }
 
@@ -148,8 +169,9 @@ function attentionGrad(inputs: AttentionInputs & BackwardOperands, attrs: Attent
   const choice = choose(inputs, attrs, context);
   const { operands, zeroEmptyQueries } = applyMask(inputs, attrs, choice);
   const backward = { ...inputs, dy: zeroEmptyQueries(inputs.dy) };
-  if (choice.kernel === 'cudnn') return cudnnAttentionGrad(operands, backward, context);
-  return plainAttentionGrad(operands, backward, context.precision);
+  const ofSinks = inputs.sinks === undefined ? [] : [sinksGrad(inputs.sinks, backward)];
+  if (choice.kernel === 'cudnn') return [...cudnnAttentionGrad(operands, backward, context), ...ofSinks];
+  return [...plainAttentionGrad(operands, backward, context.precision), ...ofSinks];
 }
 
 export const attentions: Lowerings = { Attention: attention, AttentionGrad: attentionGrad };

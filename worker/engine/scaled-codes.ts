@@ -1,0 +1,81 @@
+import { areFinite, kernelsWith } from './host-kernels.ts';
+
+/*
+ * FP8 and MXFP4 store a matrix as small floats, its codes, and one scale for each block of them. The element types are
+ * those of the OCP Microscaling Formats Specification 1.0.
+ */
+
+/** `e2m1` has two codes in a byte, of which the low four bits come first. */
+export type CodeType = 'e4m3' | 'e2m1';
+
+export const codesPerByte = { e4m3: 1, e2m1: 2 } as const;
+
+/** A float of a sign bit, an exponent with the usual bias, and a mantissa. Neither type has infinities. */
+function smallFloat(code: number, exponentBits: number, mantissaBits: number): number {
+  const sign = code >> (exponentBits + mantissaBits) ? -1 : 1;
+  const exponent = (code >> mantissaBits) % 2 ** exponentBits;
+  const fraction = (code % 2 ** mantissaBits) / 2 ** mantissaBits;
+  const bias = 2 ** (exponentBits - 1) - 1;
+  return sign * (exponent === 0 ? 2 * fraction : 1 + fraction) * 2 ** (exponent - bias);
+}
+
+const ofEachByte = (valuesOf: (byte: number) => number[]) =>
+  Float32Array.from(Array.from({ length: 256 }, (_, byte) => valuesOf(byte)).flat());
+
+const tables = {
+  e4m3: ofEachByte((byte) => [byte % 128 === 127 ? Number.NaN : smallFloat(byte, 4, 3)]),
+  e2m1: ofEachByte((byte) => [smallFloat(byte % 16, 2, 1), smallFloat(byte >> 4, 2, 1)]),
+  e8m0: ofEachByte((byte) => [byte === 255 ? Number.NaN : 2 ** (byte - 127)]),
+};
+
+/** Converts scales that are stored as powers of two. */
+export function fromE8m0(bytes: Uint8Array, scales: Float32Array): void {
+  for (let at = 0; at < bytes.length; at++) scales[at] = tables.e8m0[bytes[at]!]!;
+}
+
+/** Some rows of a matrix, or of a stack of matrices. */
+export interface ScaledCodes {
+  type: CodeType;
+  codes: Uint8Array;
+  columns: number;
+  /** The columns that share a scale. The last block of a row may have fewer. */
+  blockColumns: number;
+  scales: Float32Array;
+  /** For each row, the index in `scales` of its first block. */
+  firstScales: Int32Array;
+}
+
+/** 64 KiB of float32, which stay in the cache until they are copied. */
+const tileElements = 2 ** 14;
+/** The kernels read and write whole vectors. */
+const slackBytes = 16;
+
+/**
+ * Writes each code times its scale to `values`, rounded once to float32.
+ * @returns whether no value is NaN or infinite
+ */
+export function dequantizeCodes(source: ScaledCodes, values: Float32Array): boolean {
+  const { type, codes, columns, blockColumns, scales, firstScales } = source;
+  const rowBytes = columns / codesPerByte[type];
+  const rowsPerTile = Math.ceil(tileElements / columns);
+  const scalesAt = tables[type].byteLength;
+  const valuesAt = scalesAt + scales.byteLength;
+  const codesAt = valuesAt + 4 * rowsPerTile * columns + slackBytes;
+  const kernels = kernelsWith(codesAt + rowsPerTile * rowBytes + slackBytes);
+  const decode = type === 'e4m3' ? kernels.decodeBytes : kernels.decodeNibbles;
+  const floats = new Float32Array(kernels.memory.buffer);
+  const bytes = new Uint8Array(kernels.memory.buffer);
+  floats.set(tables[type]);
+  floats.set(scales, scalesAt / 4);
+
+  for (let first = 0; first < firstScales.length; first += rowsPerTile) {
+    const rows = Math.min(rowsPerTile, firstScales.length - first);
+    bytes.set(codes.subarray(first * rowBytes, (first + rows) * rowBytes), codesAt);
+    for (let row = 0; row < rows; row++) {
+      const ofRow = scalesAt + 4 * firstScales[first + row]!;
+      decode(codesAt + row * rowBytes, 0, ofRow, valuesAt + 4 * row * columns, columns, blockColumns);
+    }
+    values.set(floats.subarray(valuesAt / 4, valuesAt / 4 + rows * columns), first * columns);
+  }
+  return areFinite(values);
+}

@@ -1,0 +1,167 @@
+import { borrowShared, runOnValues } from '../../checkpoint/tasks/pool.ts';
+import { type CodeType, codesPerByte, fromE8m0 } from '../../engine/scaled-codes.ts';
+import { elementsOf } from '../../engine/tensor.ts';
+import type { TensorSpec } from '../../graph/saved-model.ts';
+import { listNames } from '../files/initial-weights.ts';
+import { isFloatType, NonFiniteWeightError, withoutFile } from '../files/read-weights.ts';
+import { type FileTensor, readTensor, type StreamedTensor } from '../files/source-tensor.ts';
+import { inParts, transposedStack } from '../files/weight-edits.ts';
+import type { Json } from './config.ts';
+import { type BlockShape, fp8BlocksOf, isQuantized, unreadableFormatProblem } from './quantization-config.ts';
+import type { TensorTable } from './tensor-table.ts';
+
+/*
+ * A quantized weight is two tensors of the files: its codes and its scales. Here each pair becomes the one tensor that
+ * unquantized files would have, so that no other code depends on the format. The dtypes and names of the tensors tell
+ * which weights are quantized. The lists of modules in config.json are often incomplete, and are not read.
+ */
+
+/** Despite its name, `weight_scale_inv` multiplies the codes, as `weight_scale` does. */
+const fp8Scales = ['_scale_inv', '_scale'];
+const weightScale = /(\.weight|_proj)_(scale(_inv)?|scales)$/;
+/** Only kernels that compute in FP8 need the scales of activations and of the cache. */
+const activationScale = /[._]activation_scale$|\.(input|output|[qkv]|kv|prob)_scale$/;
+const mxfp4BlockColumns = 32;
+
+/** By the tensors that reveal them, if config.json does not. */
+const otherFormats: readonly [RegExp, string][] = [
+  [/\.(qweight|qzeros)$/, 'GPTQ or AWQ'],
+  [/\.(absmax|quant_map|SCB)$/, 'bitsandbytes'],
+  [/\.weight_(scale_2|global_scale)$/, 'NVFP4'],
+  [/\.weight_(packed|zero_point)$/, 'integers of compressed-tensors'],
+  [/\.scales$/, 'MLX'],
+];
+
+/** The tensors of a model's files, with a dequantized tensor in place of the codes and the scales of each weight. */
+export class DequantizedFiles {
+  readonly tensors: FileTensor[];
+  /** Why the files cannot be read. A tensor that has a problem is not among `tensors`. */
+  readonly problems: string[];
+  readonly #config: Json;
+  readonly #blocks: readonly BlockShape[];
+  readonly #table: TensorTable;
+  readonly #byName: ReadonlyMap<string, FileTensor>;
+  readonly #faults: string[] = [];
+
+  /** @param tensors have different names */
+  constructor(config: Json, tensors: readonly FileTensor[], table: TensorTable) {
+    this.#config = config;
+    this.#blocks = fp8BlocksOf(config);
+    this.#table = table;
+    this.#byName = new Map(tensors.map((tensor) => [tensor.name, tensor]));
+    const ignored = isQuantized(config) ? tensors.filter(({ name }) => activationScale.test(name)) : [];
+    for (const tensor of ignored) table.assign(tensor, 'buffer');
+    const weights = tensors.flatMap((tensor) => this.#weightOf(tensor) ?? []);
+    const remaining = weights.filter((tensor) => table.fateOf(tensor) === undefined);
+    const { orphans = [], others = [] } = Object.groupBy(remaining, ({ name }) =>
+      weightScale.test(name) ? 'orphans' : 'others',
+    );
+    this.#faults.push(...orphans.map(({ name }) => `${name} is the scale of no quantized weight`));
+    this.tensors = others;
+    this.problems = this.#describeProblems(tensors);
+  }
+
+  #describeProblems(tensors: readonly FileTensor[]): string[] {
+    const [, format] = otherFormats.find(([pattern]) => tensors.some(({ name }) => pattern.test(name))) ?? [];
+    if (format !== undefined) return [unreadableFormatProblem(format, this.#config)];
+    if (this.#faults.length === 0) return [];
+    const advice = 'restore the files and the quantization_config of the model, or use the original model';
+    return [`its quantized weights cannot be read: ${listNames(this.#faults)}; ${advice}`];
+  }
+
+  #weightOf(tensor: FileTensor): FileTensor | undefined {
+    const { name, dtype } = tensor;
+    const isMxfp4 = dtype === 'U8' && name.endsWith('_blocks');
+    if (!isMxfp4 && !/^F8_E[45]/.test(dtype)) return tensor;
+    const scaleNames = isMxfp4 ? [name.replace(/blocks$/, 'scales')] : fp8Scales.map((suffix) => name + suffix);
+    const scales = scaleNames.map((each) => this.#byName.get(each)).find((each) => each !== undefined);
+    for (const part of [tensor, scales]) this.#table.assign(part, 'dequantized');
+    if (scales === undefined) return this.#fault(`${name} lacks its scale, ${scaleNames.join(' or ')}`);
+    if (!isFloatType(scales.dtype) && !['U8', 'F8_E8M0'].includes(scales.dtype))
+      return this.#fault(`${scales.name} is ${scales.dtype}, which is no type of a scale`);
+    return isMxfp4 ? this.#mxfp4(tensor, scales) : this.#fp8(tensor, scales);
+  }
+
+  /** The codes are `[experts, outputs, inputs / 32, 16]`, and an unquantized tensor is `[experts, inputs, outputs]`. */
+  #mxfp4(codes: FileTensor, scales: FileTensor): FileTensor | undefined {
+    const [experts = 0, outputs = 0, blocks = 0] = codes.shape;
+    const grid = [experts, outputs, blocks];
+    if (!hasShape(codes, [...grid, mxfp4BlockColumns / 2]) || elementsOf(grid) === 0)
+      return this.#fault(`${described(codes)} is not [experts, outputs, blocks, 16]`);
+    if (!hasShape(scales, grid)) return this.#fault(`${described(scales)} is not [${grid.join(', ')}]`);
+    const stack = { name: codes.name.replace(/_blocks$/, ''), shape: [experts, outputs, blocks * mxfp4BlockColumns] };
+    const values = dequantized(stack, 'e2m1', [1, mxfp4BlockColumns], { codes, scales });
+    return asFileTensor(transposedStack(values), { format: 'mxfp4', codes, scales });
+  }
+
+  #fp8(codes: FileTensor, scales: FileTensor): FileTensor | undefined {
+    const { name, shape, dtype } = codes;
+    if (dtype !== 'F8_E4M3' || shape.length < 2 || elementsOf(shape) === 0)
+      return this.#fault(`${described(codes)} is no matrix in F8_E4M3`);
+    if (this.#blocks.length === 0) return this.#fault(`${name} is in FP8, but config.json does not say so`);
+    const stack = shape.slice(0, -2);
+    const [rows, columns] = shape.slice(-2) as [number, number];
+    // Dividing the shapes would give the wrong blocks if the last ones are partial.
+    const blocks = this.#blocks.map((block): BlockShape => [Math.min(rows, block[0]), Math.min(columns, block[1])]);
+    const gridOf = (block: BlockShape) => [...stack, Math.ceil(rows / block[0]), Math.ceil(columns / block[1])];
+    // The single scale of a matrix may lack its two axes.
+    const hasOneScale = elementsOf(scales.shape) === elementsOf(stack);
+    const fitting = blocks.filter((block) =>
+      hasOneScale ? elementsOf(gridOf(block)) === elementsOf(stack) : hasShape(scales, gridOf(block)),
+    );
+    if (fitting.length === 0) return this.#fault(`${described(scales)} is not [${gridOf(blocks[0]!).join(', ')}]`);
+    if (new Set(fitting.map(String)).size > 1)
+      return this.#fault(`${described(scales)} fits several sizes of blocks in config.json`);
+    return asFileTensor(dequantized(codes, 'e4m3', fitting[0]!, { codes, scales }), { format: 'fp8', codes, scales });
+  }
+
+  #fault(fault: string): undefined {
+    this.#faults.push(fault);
+  }
+}
+
+const hasShape = ({ shape }: TensorSpec, expected: readonly number[]) => shape.join() === expected.join();
+const described = ({ name, dtype, shape }: FileTensor) => `${name} (${dtype} [${shape.join(', ')}])`;
+
+/** The weights were in bfloat16 before they were quantized, and a merged export restores that dtype. */
+function asFileTensor(values: StreamedTensor, quantized: NonNullable<FileTensor['quantized']>): FileTensor {
+  return { ...withoutFile(values, quantized.codes.file, 'BF16'), quantized };
+}
+
+/** Reads only the codes and the scales of the rows that are asked for. */
+function dequantized(
+  spec: TensorSpec,
+  type: CodeType,
+  [blockRows, blockColumns]: BlockShape,
+  stored: Record<'codes' | 'scales', FileTensor>,
+): StreamedTensor {
+  const [rows, columns] = spec.shape.slice(-2) as [number, number];
+  const gridRows = Math.ceil(rows / blockRows);
+  const gridColumns = Math.ceil(columns / blockColumns);
+  // The rows of all matrices of a stack are numbered in sequence.
+  const firstScaleOf = (row: number) =>
+    (Math.floor(row / rows) * gridRows + Math.floor((row % rows) / blockRows)) * gridColumns;
+  return inParts(spec, columns, async (values, first) => {
+    const firstRow = first / columns;
+    const firstScale = firstScaleOf(firstRow);
+    const firstScales = new Int32Array(values.length / columns).map(
+      (_, at) => firstScaleOf(firstRow + at) - firstScale,
+    );
+    const scales = new Float32Array(firstScales.at(-1)! + gridColumns);
+    using borrowed = borrowShared(values.length);
+    const codes = new Uint8Array(borrowed.buffer, 0, values.length / codesPerByte[type]);
+    await readScales(stored.scales, scales, firstScale);
+    await stored.codes.readBytes(codes, first / codesPerByte[type]);
+    const source = { type, codes, columns, blockColumns, scales, firstScales };
+    if (await runOnValues({ kind: 'dequantize', source }, values)) return;
+    const problem = `${stored.codes.name} in ${stored.codes.file} has a value that is NaN or infinite`;
+    throw new NonFiniteWeightError('badWeights', `${problem}; use the original model`);
+  });
+}
+
+async function readScales(tensor: FileTensor, scales: Float32Array, first: number): Promise<void> {
+  if (isFloatType(tensor.dtype)) return await readTensor(tensor, scales, first);
+  const bytes = new Uint8Array(scales.length);
+  await tensor.readBytes(bytes, first);
+  fromE8m0(bytes, scales);
+}
