@@ -65,7 +65,7 @@ export async function work(
     build.attach({ ...rank0, ...tokenAnswers, listWeights, onNotice, onFailure: failure.fail });
     const gracePeriodEnd = stopOnSigterm(attempt, group);
     await failure.race(group.member.join());
-    failure.watch(downloads.begin(group.member));
+    void failure.watch(downloads.begin(group.member));
 
     // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`,
     // the probe waits for the compiled plan.

@@ -83,7 +83,8 @@ export async function run(argv: string[]): Promise<void> {
     const batchSize = integerOption('batch', values.batch, 1, 64);
     const steps = integerOption('steps', values.steps, 1, 100);
     const config = configs.get(values.model);
-    if (config === undefined) throw new RangeError(`--model ${values.model}: expected one of ${[...configs.keys()]}`);
+    if (config === undefined)
+      throw new RangeError(`--model ${values.model}: expected one of ${[...configs.keys()].join(', ')}`);
     const stepCase = { batches, batchSize, length: 512, steps };
     const measured = compareSteps(stepCase, config, values.python, values.implementations);
     for (const [routing, sides] of Map.groupBy(measured, (result) => result.routing)) {

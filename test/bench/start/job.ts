@@ -72,7 +72,7 @@ export class LocalJob implements AsyncDisposable {
   /** Waits until every rank has ended the first step of its `start`th attempt. Returns their phases by rank. */
   async started(start: number): Promise<Phases[]> {
     const linesOf = (rank: number) =>
-      this.#lines().filter((line) => line.rank === rank && /^first step/.test(line.msg));
+      this.#lines().filter((line) => line.rank === rank && line.msg.startsWith('first step'));
     const ranks = Array.from({ length: this.#ranks }, (_, rank) => rank);
     await this.#until(() => ranks.every((rank) => linesOf(rank).length >= start));
     return ranks.map((rank) => {

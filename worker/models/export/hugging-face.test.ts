@@ -163,9 +163,10 @@ describe('a merged export', function () {
   it("is not needed for a changed embedding in a checkpoint of 0.5, which an adapter has under PEFT's key", async () => {
     const model = await untrained(fixture('gemma3-vision'));
     const pretrained = model.layers.pretrained!;
-    const weights = pretrained.weights.map(({ adapterKeys: _, ...mapping }, at) =>
-      mapping.keys[0]!.includes('embed_tokens') ? { ...mapping, origin: 'adapter' as const } : pretrained.weights[at]!,
-    );
+    const weights = pretrained.weights.map((weight) => {
+      const { adapterKeys: _, ...mapping } = weight;
+      return mapping.keys[0]!.includes('embed_tokens') ? { ...mapping, origin: 'adapter' as const } : weight;
+    });
     const layers = { ...model.layers, pretrained: { ...pretrained, weights } };
     await writeModel(join(folder, 'merged'), { ...model, layers }, ['huggingface'], defaultStorage);
     assert.ok(

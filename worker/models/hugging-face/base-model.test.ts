@@ -103,7 +103,7 @@ describe('a checkpoint that refers to its base model @integration', function () 
     [['q_proj'], { merge: true, dtype: 'float32' }, false],
     [['down_proj'], { merge: true }, false],
   ] as [string[], WriteOptions, boolean][])
-    it(`${isPacked ? 'keeps' : 'dequantizes'} MXFP4 with LoRA on ${targetModules} and ${JSON.stringify(options)}`, async () => {
+    it(`${isPacked ? 'keeps' : 'dequantizes'} MXFP4 with LoRA on ${targetModules.join()} and ${JSON.stringify(options)}`, async () => {
       const base = copyOf('gpt_oss-mxfp4');
       const { file } = await save(base, { lora: { targetModules } });
       const output = join(root, 'output');

@@ -54,7 +54,8 @@ export const isQuantized = (config: Json) => readableFormats.safeParse(quantizat
 export const fp8BlocksOf = (config: Json): BlockShape[] => readableFormats.safeParse(quantizationOf(config)).data ?? [];
 
 /** The config of the same model with dequantized weights. */
-export function withoutQuantization({ quantization_config: _, ...config }: Json): Json {
+export function withoutQuantization(given: Json): Json {
+  const { quantization_config: _, ...config } = given;
   const text = config['text_config'];
   return isObject(text) ? { ...config, text_config: withoutQuantization(text) } : config;
 }
@@ -76,7 +77,10 @@ export function unreadableFormat(config: Json, files: readonly string[] = []): s
   const details = formatSettings
     .filter((key) => settings[key])
     .map((key) => `${key}: ${JSON.stringify(settings[key])}`);
-  return `${String(method)}${details.length > 0 ? ` (${details.join(', ')})` : ''}`.slice(0, 200);
+  return `${typeof method === 'string' ? method : JSON.stringify(method)}${details.length > 0 ? ` (${details.join(', ')})` : ''}`.slice(
+    0,
+    200,
+  );
 }
 
 /** The settings that tell the variants of a method apart. */

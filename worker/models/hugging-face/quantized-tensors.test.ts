@@ -61,7 +61,7 @@ describe('quantized tensors', () => {
     [compressed({ strategy: 'channel' }, inBlocks(4, 5)), [5, 6], [1, 6], [5, 1]],
     [{ quant_method: 'fp8' }, [2, 1100, 2000], [128, 128], [2, 9, 16], ' @integration'],
   ] as [object, number[], [number, number], number[], string?][])
-    it(`are their codes times their scales, for [${shape}] in blocks of [${block}]${tag}`, async () => {
+    it(`are their codes times their scales, for [${shape.join()}] in blocks of [${block.join()}]${tag}`, async () => {
       const [rows, columns] = shape.slice(-2) as [number, number];
       const codes = new Uint8Array(elementsOf(shape)).map((_, at) => e4m3[at % e4m3.length]![0]);
       const scales = new Float32Array(elementsOf(scaleShape)).map((_, at) => 0.3 + at);

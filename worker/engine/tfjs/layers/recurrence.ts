@@ -166,7 +166,7 @@ function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
 /** The updates at even and at odd indices. If one is left over, its neighbor is 0. */
 function pairsOf(updates: Update): [Update, Update] {
   const halvesOf = (x: tf.Tensor) => {
-    const even = x.shape[0]! % 2 === 0 ? x : tf.concat([x, tf.zeros(x.shape.with(0, 1))]);
+    const even = x.shape[0] % 2 === 0 ? x : tf.concat([x, tf.zeros(x.shape.with(0, 1))]);
     return tf.split(tf.reshape(even, [-1, 2 * x.shape[1]!, ...x.shape.slice(2)]), 2, 1);
   };
   const decays = halvesOf(updates.decay);

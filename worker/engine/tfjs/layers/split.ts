@@ -13,7 +13,7 @@ export class Split extends ConfiguredLayer<SplitOptions> {
   override computeOutputShape(shape: Shape | Shape[]): Shape[] {
     const { sizes } = this.options;
     const features = sizes.reduce((sum, size) => sum + size, 0);
-    if (shape.at(-1) === features) return sizes.map((size) => (shape as Shape).with(-1, size));
+    if (shape.at(-1) === features) return sizes.map((size) => (shape as Shape).with(shape.length - 1, size));
     throw new TypeError(`${this.name} needs one input with ${features} features, not ${JSON.stringify(shape)}`);
   }
 

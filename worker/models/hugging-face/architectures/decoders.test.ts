@@ -21,8 +21,16 @@ import { transformersPython } from '../testing/python.ts';
 import { architectures } from './architecture.ts';
 
 const withoutExperts = [
-  ...['qwen3_5', 'qwen3_5_text', 'gemma3-vision', 'mistral3', 'phi3', 'smollm3'],
-  ...['granite', 'glm4', 'gemma4_unified', 'muse_glimmer'],
+  'qwen3_5',
+  'qwen3_5_text',
+  'gemma3-vision',
+  'mistral3',
+  'phi3',
+  'smollm3',
+  'granite',
+  'glm4',
+  'gemma4_unified',
+  'muse_glimmer',
 ];
 const matrix = withoutExperts.flatMap((model) =>
   [false, true].flatMap((packed) =>
@@ -64,7 +72,7 @@ describe('the guide to Hugging Face models', () => {
     assert.deepEqual(listed.toSorted(), [...own, ...multimodalModels.keys()].map(String).sort());
   });
 
-  it("has the families of language models that README names", () => {
+  it('has the families of language models that README names', () => {
     const readme = readFileSync(join(import.meta.dirname, '../../../../README.md'), 'utf8');
     const named = /\[([^\]]+)\]\(\S+#supported-models\)/.exec(readme)![1]!.split(/,\s+|\s+or\s+/);
     const isLanguageModel = (type: string) =>

@@ -66,7 +66,10 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
 /** Options of the experts of a layer. */
 export interface ExpertsOptions
   extends RoutingOptions,
-    Pick<RoutedExpertsOptions, 'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight' | 'useBias' | 'clampedSwiGlu'> {
+    Pick<
+      RoutedExpertsOptions,
+      'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight' | 'useBias' | 'clampedSwiGlu'
+    > {
   /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
   router: string;
   /** The router's matrix within that module. Default: `weight`. */

@@ -255,7 +255,7 @@ describe('plain attention @native', () => {
       for (const precision of ['float32', 'bfloat16'] as const) {
         const { outputs } = run(client, problem, precision);
         expected.forEach((values, at) =>
-          assertClose(outputs[at]!.data, values, precision === 'float32' ? 1e-5 : 2e-2, names[at]!),
+          assertClose(outputs[at]!.data, values, precision === 'float32' ? 1e-5 : 2e-2, names[at]),
         );
       }
     }).timeout(120_000);
@@ -287,7 +287,7 @@ describe('cuDNN attention @gpu', () => {
     it(`matches plain attention in float32 for ${JSON.stringify(problem)}`, () => {
       const [fused, plain] = [run(client, problem, 'bfloat16'), run(client, problem, 'float32')];
       assert.equal(fused.notes.length, problem.headSize === 20 ? 1 : 0);
-      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]!));
+      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]));
     }).timeout(120_000);
   }
 
@@ -306,7 +306,7 @@ describe('cuDNN attention @gpu', () => {
     const mixed = { ...fused, calls: fused.calls.with(1, { ...fused.calls[1]!, isFloat32: true }) };
     const [actual, plain] = [run(client, problem, 'bfloat16', mixed), run(client, problem, 'float32')];
     assert.equal(actual.notes.length, 1);
-    plain.outputs.forEach(({ data }, at) => assertClose(actual.outputs[at]!.data, data, 2e-2, names[at]!));
+    plain.outputs.forEach(({ data }, at) => assertClose(actual.outputs[at]!.data, data, 2e-2, names[at]));
   }).timeout(120_000);
 
   it('gives NaN for more documents than its offsets hold', function () {
@@ -340,7 +340,7 @@ describe('sinks and latent attention on cuDNN @gpu', () => {
       const plain = run(client, problem, 'float32');
       const isFused = problem.headSize <= 128 || Math.floor(client.computeCapability) === 9;
       assert.equal(fused.notes.length, isFused ? 0 : 1);
-      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]!));
+      plain.outputs.forEach(({ data }, at) => assertClose(fused.outputs[at]!.data, data, 2e-2, names[at]));
     }).timeout(120_000);
   }
 });
