@@ -34,7 +34,7 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
     const operands = [inputs['a'], inputs['b']] as ValueId[];
     if (!operands.every((id) => fromBatch.has(id))) return false;
     const shape = shapeOf(graph, outputs[0]);
-    // Attention within samples has at least one matrix per sample.
+    // Attention has at least one matrix per sample, so a matmul with fewer matrices must mix samples.
     if (kernel.endsWith('MatMul')) return shape.length === 2 || elementsOf(shape.slice(0, -2)) < batchSize;
     const isBroadcast = (axis: number) =>
       operands.some((id) => (shapeOf(graph, id).at(axis - shape.length) ?? 1) === 1);

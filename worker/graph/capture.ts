@@ -63,7 +63,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
   try {
     return await captureStep(request, false);
   } catch (error) {
-    // Only this error needs the stack trace of an op, to point to the program's line.
+    // Trace again with stack traces, which are slow, so that this error can point to the program's line.
     if (error instanceof GraphError && error.code === 'noGradient') await captureStep(request, true);
     throw error;
   }
@@ -130,7 +130,7 @@ function unevenBatchError(obstacle: string): ConfigurationError {
 export interface EvaluationGraph {
   /** Its only output holds the statistics of all metrics, concatenated. */
   graph: Graph;
-  /** The first is the loss. */
+  /** The layout of each metric's statistics. The first metric is the loss. */
   metrics: readonly MetricLayout[];
 }
 
@@ -208,7 +208,7 @@ interface Session {
   model: LayersModel;
   recording: Recording;
   backend: CaptureBackend;
-  /** By checkpoint name. A reference model may have a second weight of the same name. */
+  /** The weights by checkpoint name. A name has two weights if a reference model shares it. */
   weights: ReadonlyMap<string | undefined, readonly Weight[]>;
   seed: number;
   describe: ReturnType<typeof describeModel>;
@@ -381,7 +381,7 @@ function normalizeInput(pixels: Tensor, preprocessing: Preprocessing | undefined
   return offset.every((each) => each === 0) ? scaled : tf.add(scaled, constantOf(offset));
 }
 
-/** Scalars broadcast faster. */
+/** Uses a scalar if all values are equal, because a scalar broadcasts faster. */
 function constantOf(values: Float32Array): Tensor {
   return new Set(values).size === 1 ? tf.scalar(values[0] as number) : tf.tensor1d(values);
 }

@@ -4,9 +4,7 @@ import type { KernelCall } from '../engine/kernel-call.ts';
 import { bytesOf, elementsOf } from '../engine/tensor.ts';
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
-/**
- * Multiply-accumulates (MACs) that a processor performs per byte of memory traffic. Roughly valid for CPUs and GPUs.
- */
+/** Multiply-accumulates (MACs) that a CPU or GPU performs, roughly, in the time it takes to move one byte. */
 const macsPerByte = 5;
 
 /**
@@ -36,13 +34,13 @@ export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
   });
 }
 
-/** The time of a node, in bytes of memory traffic that take as long. */
+/** Estimates the time of a node, expressed as the bytes of memory traffic that would take as long. */
 export function nodeCost(graph: Graph, node: Node): number {
   const bytes = [...inputsOf(node), ...node.outputs].reduce((sum, id) => sum + bytesOf(graph.values[id]!), 0);
   return Math.max(macCount(graph, node) / macsPerByte, bytes);
 }
 
-/** Multiply-accumulate count of a convolution, a matmul, attention or their gradients, without padding. Else 0. */
+/** The multiply-accumulates of a convolution, matmul, attention or their gradients, without padding. 0 for others. */
 export function macCount(graph: { values: readonly { shape: readonly number[] }[] }, node: KernelCall): number {
   const shapeOf = (id: unknown) => graph.values[id as ValueId]?.shape ?? [];
   const { inputs, attrs, kernel } = node;

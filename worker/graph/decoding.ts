@@ -5,17 +5,17 @@ import { leafLayers } from './layers.ts';
 import type { Recording } from './recording.ts';
 
 export interface DecodingShape {
-  /** The sequences that are decoded together. */
+  /** The number of sequences that are decoded together. */
   batchSize: number;
-  /** The tokens of each sequence in one pass. */
+  /** The number of tokens of each sequence in one pass. */
   chunkLength: number;
-  /** The most tokens of a sequence. The model is built for this length. */
+  /** The maximum length of a sequence. The model is built for this length. */
   maxLength: number;
 }
 
-/** An entry of the cache. It is a feed of the graph, and an output tells how it changes. */
+/** A tensor of the decoding cache. The graph takes it as a feed, and returns its update as an output. */
 export interface CacheEntry {
-  /** `past` is `[batchSize, tokens, …]`, and its output has the chunk's tokens. That of a `state` replaces it. */
+  /** The output of a `past` entry, `[batchSize, tokens, …]`, is appended to it. The output of a `state` replaces it. */
   kind: 'past' | 'state';
   shape: readonly number[];
   /** An index into the graph's outputs. */
@@ -23,16 +23,16 @@ export interface CacheEntry {
 }
 
 /**
- * One pass of greedy decoding. Its feeds are the tokens, their positions, 1 for each that is not padding, and the
- * cache. Its first output has the most likely token after each. All of those but the cache are `[batchSize,
- * chunkLength]`.
+ * One pass of greedy decoding. Its feeds are the tokens, their positions, a mask that is 0 for padding, and the cache.
+ * Its first output is the most likely next token at each position. That output and the first three feeds have the shape
+ * `[batchSize, chunkLength]`.
  */
 export interface DecodingGraph {
   graph: Graph;
   cache: readonly CacheEntry[];
 }
 
-/** Layers that treat each token alone, or that use the {@link DecodingCache}. */
+/** Layers that support cached decoding: they treat each token alone, or use the {@link DecodingCache}. */
 const cachingLayers = new Set([
   ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
     ' ',
@@ -65,7 +65,7 @@ export function supportsCache(model: LayersModel): boolean {
   });
 }
 
-/** Lets a model take chunks. It was built for whole sequences, whose length selects LongRoPE's frequencies. */
+/** Adapts a model to chunks. It is built for whole sequences, because that length selects LongRoPE's frequencies. */
 export function resizeToChunks(model: LayersModel, chunkLength: number): void {
   for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
     Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });
@@ -78,11 +78,11 @@ export class CacheRecorder implements DecodingCache {
   readonly positions: Tensor;
   readonly isToken: Tensor;
   readonly feeds: Feed[] = [];
-  /** All but the first output of the graph. */
+  /** The outputs that update the cache, which are all outputs of the graph but the first. */
   readonly outputs: ValueId[] = [];
   readonly entries: CacheEntry[] = [];
   readonly #recording: Recording;
-  /** Layers may share their keys and values. */
+  /** The cache feed of each tensor, so that layers that share their keys and values also share one entry. */
   readonly #pastOf = new Map<string, ValueId>();
 
   constructor(

@@ -6,21 +6,18 @@ import type { Preprocessing } from '../program/pixels.ts';
 /** Index into {@link Graph.values}. */
 export type ValueId = number;
 
-/**
- * A tensor in the graph. For an alias, `aliasOf` is the value that owns the buffer (never another alias) and `bytes` is
- * 0.
- */
+/** A tensor in the graph. An alias has 0 `bytes`, and `aliasOf` names the buffer's owner, which is never an alias. */
 export interface Value {
   id: ValueId;
   shape: readonly number[];
   dtype: DType;
   bytes: number;
   aliasOf?: ValueId;
-  /** Set in a segmented graph. See compile/segments. */
+  /** The element type in memory. It is set only in a segmented graph; see compile/segments. */
   storage?: ElementType;
 }
 
-/** `backward`, `update` and `copy` are roles of whole segments. A `copy` fills or empties a collective's buffer. */
+/** Only whole segments have the roles `backward`, `update` and `copy`. A `copy` moves data to or from a collective. */
 export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update' | 'copy';
 
 /** One kernel call. Its inputs and outputs are graph values. */
@@ -34,7 +31,7 @@ export interface Node extends KernelCall {
   role: Role;
   /** Part of a loss, regularizer or metric, or of its gradient, rather than of the model. */
   isLoss?: boolean;
-  /** Set within a chunked loss. See compile/rewrites/chunk-loss.ts. */
+  /** The index of the node's chunk, if it is part of a chunked loss. See compile/rewrites/chunk-loss.ts. */
   chunk?: number;
 }
 
@@ -68,7 +65,7 @@ export interface Constant {
   weight?: string;
 }
 
-/** State besides the variables that the segments of a step update in place. */
+/** A tensor other than a variable that outlives a step, and that the step's segments update in place. */
 export type Resident = { value: ValueId } & (
   | { kind: 'slot'; variable: number; slot: number }
   /** A buffer on which collectives run. See `CommunicationBuffer.region`. */
@@ -77,14 +74,14 @@ export type Resident = { value: ValueId } & (
   | { kind: 'accumulator' }
   /** The relative error with which this rank quantized its last gradients. Initially zero. */
   | { kind: 'roundingError' }
-  /** The place of this rank among the `size` ranks that are `stride` apart. */
+  /** This rank's index within a group of `size` ranks that are `stride` apart. */
   | { kind: 'groupRank'; size: number; stride: number }
   /**
-   * The host reads the loss during the next step. A new buffer for it would shift the addresses of that step, and XLA
-   * would have to update its CUDA graphs every time.
+   * The loss, which the host reads during the next step. It has a fixed buffer, because a new one would shift the next
+   * step's addresses, and XLA would have to update its CUDA graphs every time.
    */
   | { kind: 'loss' }
-  /** The squared global norm that the last update clipped by. Negative before the first. */
+  /** The squared global gradient norm that the last update used for clipping. It is negative before any update. */
   | { kind: 'squaredNorm' }
   /** Whether all losses so far were finite. */
   | { kind: 'lossIsFinite' }
@@ -94,7 +91,7 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
-  /** The index of the random input whose numbers this one samples again, for a recomputation. */
+  /** For activation checkpointing: the index of the random input whose numbers this input reproduces. */
   repeats?: number;
 }
 
@@ -103,7 +100,7 @@ export interface Feed {
   part: 'x' | 'y' | 'sampleWeight';
   /** The key within that part of the batch, or the part's name if it is a single array. */
   name: string;
-  /** The position in y, if that may be a list. */
+  /** The feed's position in y, if the batch may give y as a list. */
   index?: number;
   value: ValueId;
   /** Set for an image that is uploaded as uint8 and normalized by the graph. */
@@ -112,7 +109,7 @@ export interface Feed {
   labels?: { classes: number; ignoreIndex: number | undefined };
   /** Set for the labels of a sigmoid cross-entropy, unless a mask or a weight may hide invalid ones. */
   isProbability?: true;
-  /** Set for indices, such as token ids: the rows of the smallest table that they index. */
+  /** Set if the feed holds indices, such as token ids: the number of rows of the smallest table that they index. */
   numEmbeddings?: number;
 }
 
@@ -143,11 +140,11 @@ export interface Graph {
   outputs: readonly ValueId[];
   /** Layers are numbered from 1 to layerCount. */
   layerCount: number;
-  /** Set for a deep model of equal layers. See `withRepeats`. */
+  /** Set for a deep model with identical layers. See `withRepeats`. */
   repeats?: Repeats | undefined;
 }
 
-/** A run of `count` equal periods, each of `period` consecutive layers. */
+/** A group of `period` consecutive layers that repeats `count` times, like the layers of a transformer. */
 export interface Repeats {
   firstLayer: number;
   period: number;
@@ -168,7 +165,7 @@ export function isView(graph: Pick<Graph, 'values'>, { outputs: [output = -1] }:
 
 /** All values that a node reads, in input order. */
 export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
-  // Several times faster than flat(), and the hottest function of the planner.
+  // This is the planner's hottest function, and the loop is several times faster than flat().
   const ids: ValueId[] = [];
   for (const name in node.inputs) {
     const input = node.inputs[name]!;

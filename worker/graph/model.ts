@@ -20,15 +20,15 @@ export interface CaptureRequest<P> {
   parameters: P;
   /** Samples per rank and step. */
   batchSize: number;
-  /** Places in the batches of all ranks that hold no sample of the step. See `splitBatch`. Defaults to 0. */
+  /** The number of padding samples in the batches of all ranks together. See `splitBatch`. Defaults to 0. */
   paddingSamples?: number;
   /** Determines the initial weights. */
   seed: number;
-  /** See `objectiveOf`. */
+  /** A batch from which the dtype and shape of y are inferred. See `objectiveOf`. */
   example?: Example | undefined;
   /** Records attention layers as Attention and AttentionGrad kernels, which only the XLA engine has. */
   fusedAttention?: boolean;
-  /** The job has `steps: 0`. Its step only lays out the weights, so it is inference, with gradients of zero. */
+  /** The job has `steps: 0`. Its step only defines the weights' layout, so it is traced with gradients of zero. */
   onlyEvaluates?: boolean;
   /** Defaults to `sampled`. */
   largeWeights?: LargeWeights;

@@ -24,31 +24,31 @@ export interface Partition {
 
 /** More segments overlap more communication and save more memory, but each costs a launch and prevents some fusion. */
 const maxForwardSegments = 8;
-/** In the units of `nodeCost`. With less work per segment, a GPU would wait for the host. */
+/** The least work per segment, in the units of `nodeCost`. With less, a GPU would wait for the host. */
 const minGpuSegmentCost = 1e9;
-/** A CPU is slower by about this factor, so a much smaller model has communication worth overlapping. */
+/** A CPU is about this much slower than a GPU, so even a much smaller model is worth cutting into segments. */
 export const cpuSlowdown = 20;
-/** Rules out cuts within an unrolled recurrent layer, where hundreds of small tensors are live. */
+/** The most activations that may be live at a cut. This rules out cuts within an unrolled recurrent layer. */
 const maxLiveValues = 8;
 /**
- * More nodes without a possible cut are an unrolled loop. It would hand hundreds of buffers to its backward segment, so
- * it becomes part of the middle one.
+ * A stretch of more nodes than this without a possible cut is taken to be an unrolled loop. The loop becomes part of
+ * the middle segment, because it would otherwise hand hundreds of buffers to its backward segment.
  */
 const maxUncutNodes = 1000;
-/** A model with this many equal blocks, about 14 transformer layers, is cut only between them. */
+/** A model with at least this many identical blocks, about 14 transformer layers, is cut only between blocks. */
 const minRepeatedBlocks = 28;
 /**
- * The forward cost of a segment of equal blocks, in the units of `nodeCost`, from which its launches take only about 1
- * % of its time. Larger segments would only take longer to compile.
+ * The target forward cost of a segment of identical blocks, in the units of `nodeCost`. At this size, launches take
+ * only about 1 % of a segment's time, and larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
-/** Cuts count as equally narrow within this factor, since small tensors such as positions may be live at only some. */
+/** Cuts whose live bytes differ by less than this factor count as equal. Small tensors may be live at only some. */
 const narrowTolerance = 1.1;
 
 /**
- * Cuts the forward pass into segments of similar cost where few bytes are live, and the backward pass at the same
- * places. Repeated blocks give equal segments, which are compiled once.
- * @param count the approximate number of forward segments. With `graph.repeats`, it counts those of the equal blocks.
+ * Cuts the forward pass into segments of similar cost, at places where few bytes are live, and cuts the backward pass
+ * at the same places. Repeated blocks give identical segments, which are compiled once.
+ * @param count the approximate number of forward segments. With `graph.repeats`, only the repeated blocks count.
  */
 export function partition(graph: Graph, count = segmentCount(graph)): Partition {
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
@@ -83,7 +83,7 @@ export function segmentCount(graph: Graph, slowdown = 1): number {
 }
 
 /**
- * Marks the equal layers of a deep model. Its segments then have a size that does not depend on its depth, and neither
+ * Marks the identical layers of a deep model. The size of its segments then does not depend on its depth, and neither
  * does the time to compile them or to estimate a plan.
  * @param signatures see `layerSignatures`
  */
@@ -95,14 +95,14 @@ export function withRepeats(graph: Graph, signatures: readonly string[]): Graph 
   return blocks * run.count < minRepeatedBlocks ? graph : { ...graph, repeats: { ...run, blocks } };
 }
 
-/** The number of segments that suits the equal blocks of a graph. Each has at least two, a whole transformer layer. */
+/** The number of segments for a graph's repeated blocks. A segment has at least two blocks: a transformer layer. */
 export function repeatedSegmentCount(graph: Graph, repeats: Repeats, device: 'cpu' | 'gpu'): number {
   const blocks = repeats.blocks * repeats.count;
   const needed = repeatedSegmentCost[device] / (forwardCost(graph) / blocks);
   return Math.max(1, Math.round(blocks / 2 ** Math.max(1, Math.ceil(Math.log2(needed)))));
 }
 
-/** How many equal blocks a segment has if they are cut into about `count` segments. It is a power of two. */
+/** The number of blocks per segment that gives about `count` segments. It is a power of two. */
 export function blocksPerSegment(repeats: Repeats, count: number): number {
   return 2 ** Math.max(0, Math.round(Math.log2((repeats.blocks * repeats.count) / count)));
 }
@@ -113,18 +113,18 @@ function forwardCost(graph: Graph): number {
 
 interface Cut {
   after: Node;
-  /** Of all nodes up to the cut. */
+  /** The total cost of all nodes up to the cut. */
   cost: number;
-  /** Activations that later forward nodes read. */
+  /** The size of the activations that later forward nodes read. */
   liveBytes: number;
   /** The number of contractions up to the cut. */
   contractions: number;
 }
 
-/** The output head stays with the loss, so that the logits never leave the middle segment. */
+/** The places where the forward pass may be cut. None follows the output head, so the logits stay in one segment. */
 function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const activations = dependentsOf(forward, graph.feeds);
-  // What only the loss reads, such as the routing of each layer, waits for it like a saved activation.
+  // A value that only the loss reads, such as a layer's routing, is not counted as live, like a saved activation.
   const ofModel = forward.filter(({ isLoss }) => !isLoss);
   const lastReader = new Map(ofModel.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
   const live = new Set<ValueId>();
@@ -151,21 +151,19 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/**
- * The cuts that are as narrow as the narrowest in a period. In a transformer, only the residual stream is live there.
- */
+/** The cuts with about as few live bytes as a period's best. In a transformer, only the residual stream is live. */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
-  // Of neighbours, those are kept that leave the embedding's scaling and the final normalization out of the blocks.
+  // Of adjacent cuts, keep the one that leaves the embedding's scaling or the final normalization out of the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  // A cut after the statistics of the first normalization is only nearly as narrow, and would make its block differ.
+  // Prefer the narrowest first cut. A cut after the first normalization's statistics would make its block differ.
   const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
-/** Cuts after every few blocks, and around all of them. Wider parts before and after them are cut by their cost. */
+/** Cuts after every few blocks, and before and after all blocks. The rest of the model is cut by its cost. */
 function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: number): Set<Node> {
   const ends = blockEnds(possible, repeats);
   const stride = blocksPerSegment(repeats, count);
@@ -178,7 +176,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   return new Set([...chooseCuts(before, segmentCost), ...between, ...chooseCuts(possible, segmentCost, last.cost)]);
 }
 
-/** Greedy: the first cut with the fewest live bytes between 0.75 and 1.5 times `segmentCost` after the previous one. */
+/** Greedily takes the first cut with the fewest live bytes, 0.75 to 1.5 times `segmentCost` after the previous cut. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0): Set<Node> {
   const chosen = new Set<Node>();
   for (let start = startCost; ; ) {
@@ -192,8 +190,8 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0
 }
 
 /**
- * Gives a layer its own segment if it has more than twice a segment's share of the trained weights, like a dense layer
- * of AlexNet. Such a layer computes little, but the link idles while its segment runs unless another's bucket is ready.
+ * Gives a layer its own segment if it has over twice a segment's share of the trained weights, like a dense layer of
+ * AlexNet. Such a layer computes little, so its large all-reduce can start without waiting for other layers.
  */
 function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
   const trained = graph.variables.filter(({ kind }) => kind === 'trained');

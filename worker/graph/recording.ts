@@ -37,10 +37,10 @@ export interface RecordedRandomInput {
   sample: Float32Array;
 }
 
-/** Enough values to identify a distribution. A dropout mask can have 100 million. */
+/** This many values suffice to identify a distribution. A whole dropout mask can have 100 million. */
 const maxSampleLength = 2 ** 14;
 
-/** Equal constants from this size on are stored once, such as the rotary tables that every layer creates. */
+/** Equal constants of at least this size are stored once, such as the rotary tables that every layer creates. */
 const minSharedElements = 256;
 
 function bytesIn({ buffer, byteOffset, byteLength }: HostData): Buffer {
@@ -214,7 +214,7 @@ export class Recording implements Recorder {
 
   kernel(name: string, given: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     const inputs = withoutNulls(given) as Operands;
-    // Dense layers on sequences and the gradient of an embedding transpose by the identity, which would copy weights.
+    // Skip identity transposes, which would copy weights. Dense layers on sequences and embedding gradients emit them.
     if (name === 'Transpose' && (attrs['perm'] as number[]).every((axis, at) => axis === at))
       return this.call('Identity', inputs, {});
     const operands = Object.fromEntries(Object.entries(inputs).filter(([key]) => !indexInputs.has(key)));

@@ -5,14 +5,14 @@ import { referenceName } from './weight-names.ts';
 
 /** The Hugging Face models within a model: one that is trained, and perhaps a frozen copy of it, as DPO needs. */
 export interface PretrainedParts {
-  /** Also maps the reference model's own weights. Undefined without a Hugging Face model. */
+  /** The trained model's info, with the reference model's own weights added. Undefined without a Hugging Face model. */
   info: PretrainedInfo | undefined;
   referenceLayers: ReadonlySet<Layer>;
-  /** Names of the weights that both models freeze. They exist once, so with LoRA the reference takes no memory. */
+  /** The weights that both models freeze, by name. They are stored once, so with LoRA the reference takes no memory. */
   shared: ReadonlySet<string>;
 }
 
-/** Throws if the model contains Hugging Face models in any other combination. */
+/** Finds the trained model and its reference. Throws for any other combination of Hugging Face models. */
 export function pretrainedParts(model: LayersModel): PretrainedParts {
   const trainable = new Set(model.trainableWeights);
   const isTrained = (layer: Layer) => layer.weights.some((weight) => trainable.has(weight));
@@ -26,7 +26,7 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
     const supported = 'a second one must come from the same fromPretrained, and have trainable = false';
     throw new Error(`it contains several Hugging Face models; ${supported}`);
   }
-  // Moving averages change without being trainable.
+  // Moving averages do not count as frozen, because they change even though they are not trainable.
   const frozen = new Set(
     layersOf
       .get(policy)!
@@ -38,7 +38,7 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
   const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
-  // QLoRA does not quantize `modulesToSave`. If the reference did, the models would differ before the first step.
+  // QLoRA does not quantize `modulesToSave`, so neither does the reference. The models would differ from the start.
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))

@@ -1,6 +1,6 @@
 import { type Graph, inputsOf, type Node, type Repeats, type ValueId } from './graph.ts';
 
-/** With fewer repetitions, nothing would be left to extrapolate to. */
+/** The fewest repetitions that count as a run. With fewer, there would be no layers left to extrapolate to. */
 const minCount = 3;
 
 /**

@@ -2,7 +2,7 @@ import type { Floats } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 
-/** One of `count` equal parts of a flattened tensor. The last ones may be shorter or empty. */
+/** One of `count` equal parts of a flattened tensor. The last parts may be shorter or empty. */
 export interface Shard {
   index: number;
   count: number;
@@ -10,9 +10,9 @@ export interface Shard {
 
 export interface TensorSpec {
   name: string;
-  /** Of the whole tensor. */
+  /** The shape of the whole tensor, even if only a shard is held. */
   shape: readonly number[];
-  /** Set if only this part is held. See checkpoint/shards.ts. */
+  /** Set if only this part of the tensor is held. See checkpoint/shards.ts. */
   shard?: Shard | undefined;
 }
 
@@ -21,7 +21,7 @@ export interface StateTensor extends TensorSpec {
   data: Float32Array;
 }
 
-/** Unlike a tensor of the state, a weight on its way to the device may be in bfloat16. */
+/** A weight on its way to the device. Unlike a {@link StateTensor}, it may be in bfloat16. */
 export interface HostTensor extends TensorSpec {
   data: Floats;
 }
@@ -43,6 +43,6 @@ export interface ModelMetadata {
   classes?: readonly string[];
   /** The `metadata` of the training dataset. */
   dataset?: Readonly<Record<string, unknown>>;
-  /** Of each image input, by its key in the batch's `x`; `x` if that is a single array. */
+  /** The preprocessing of each image input, by its key in the batch's `x`. The key of a single array is `x`. */
   preprocessing?: Readonly<Record<string, Preprocessing>>;
 }

@@ -1,5 +1,5 @@
 const alignmentBytes = 256;
-/** A free chunk is handed out whole unless it is twice the request, or exceeds it by this much. */
+/** A free chunk is split only if it is at least twice the request, or exceeds the request by this much. */
 const maxWasteBytes = 128 * 2 ** 20;
 
 interface Chunk {

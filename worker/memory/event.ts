@@ -20,7 +20,7 @@ export type Event =
   | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
   | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
-  /** Makes the compute thread or GPU stream wait for the bucket: of the previous step, unless `isCurrent`. */
+  /** Makes the thread or GPU stream wait for a bucket. The bucket is the previous step's, unless `isCurrent` is set. */
   | { kind: 'await'; bucket: number; isCurrent?: true }
   /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
   | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
@@ -34,7 +34,7 @@ export type Event =
   | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
   /** Copies buckets that were all-reduced on the host back into their gradient buffer. */
   | { kind: 'copyBack'; value: ValueId; buckets: readonly number[]; isCurrent?: true }
-  /** If `isDeferred`, the node is part of the previous step's update, as all nodes of the role `update` are. */
+  /** Runs a node. It belongs to the previous step's update if `isDeferred` is set, or if its role is `update`. */
   | { kind: 'run'; node: number; isDeferred?: true }
   /** Copies a slice of a final local gradient, starting at `first`, into the bucket. A GPU needs no copy. */
   | {
@@ -46,7 +46,7 @@ export type Event =
       length: number;
       isDeferred?: true;
     }
-  /** Starts the all-reduce of a complete bucket. If `isDeferred`, it is part of the previous step's update. */
+  /** Starts the all-reduce of a complete bucket. With `isDeferred`, this belongs to the previous step's update. */
   | { kind: 'submit'; bucket: number; isDeferred?: true }
   /** Copies a value to the host. */
   | { kind: 'read'; value: ValueId }

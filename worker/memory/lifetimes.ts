@@ -9,8 +9,8 @@ export interface Lifetime {
 }
 
 /**
- * Lifetimes of the values defined in a step, including aliases. Variables and constants outlive the step and have none.
- * Weights that are gathered twice have two.
+ * The lifetimes of the values that a step defines, including aliases. Variables and constants outlive the step, and so
+ * have no lifetime. A sharded weight that is gathered twice has two lifetimes.
  */
 export function lifetimes(graph: Graph, actions: readonly Action[]): Lifetime[] {
   const all: Lifetime[] = [];

@@ -57,7 +57,7 @@ export interface Plan extends Schedules {
   accumulating?: Schedules;
   /** Applies all pending reduced gradients, after which the variables can be checkpointed. */
   drain: Schedule;
-  /** If the XLA engine skips non-finite steps: reads whether all reduced gradients are finite. */
+  /** Reads whether all reduced gradients are finite. Set if the XLA engine skips non-finite steps. */
   finiteCheck?: Schedule;
   /** With sharded weights, runs once before the first step and gathers their working copy. */
   prologue?: Schedule;
@@ -72,8 +72,8 @@ export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
   /**
-   * Set if micro-batches are combined with gradient accumulation. It follows the last micro-batch of a step that only
-   * accumulates, because the sum of the loss restarts with each step, and the sums of the gradients with each update.
+   * Resets the sum of the loss at the end of a step that only accumulates. Set if micro-batches are combined with
+   * gradient accumulation: the loss is then summed per step, while the gradients are summed per update.
    */
   resetLoss?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
@@ -124,7 +124,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
-/** Only the first micro-batch applies the previous step's gradients, and only the last reads the loss. */
+/** Repeats a step for each micro-batch. Only the first applies the previous gradients, and the last reads the loss. */
 function repeatForMicroBatches(
   accumulating: readonly Event[],
   last: readonly Event[],
@@ -197,7 +197,7 @@ interface ReadyGradient {
   value: ValueId;
 }
 
-/** An update that needs no norm. */
+/** The passes of an optimizer that needs no gradient norm. */
 export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
@@ -351,7 +351,7 @@ function constraining(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
-/** Returns a function that emits the updates of local gradients: at once, or at the end if they need a global norm. */
+/** Returns a function that emits the updates from local gradients. With a global norm, all wait for the step's end. */
 function applying(
   graph: Graph,
   actions: Action[],
@@ -395,7 +395,7 @@ export function variablesOf(buckets: readonly Bucket[]): number[] {
  */
 export function orderNodes(graph: Graph): Node[] {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  // Delaying the weight gradient of a loss chunk would keep the chunk's logits alive.
+  // The weight gradient of a loss chunk keeps its place, since a delay would keep the chunk's logits alive.
   const captured = graph.nodes.filter(({ role, chunk }) => role !== 'weightGradient' || chunk !== undefined);
   const position = new Map(captured.map((node, at) => [node.id, at]));
   const available = availableAfter(graph, producers, position);

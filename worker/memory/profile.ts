@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
 
-/** Enough for the resolution of a chart. */
+/** A profile has at most this many points, which is enough for a chart. */
 const maxPoints = 240;
 
 const passes: Readonly<Record<Node['role'], string>> = {

@@ -25,8 +25,8 @@ export interface AfterStep {
 }
 
 /**
- * All ranks reach the same decision, except that a rank drains alone for a timed checkpoint or snapshot, which sends
- * nothing. With a sharded state, the ranks agree on that too.
+ * All ranks reach the same decision, with one exception: a rank may drain alone for a timed checkpoint or snapshot,
+ * because draining sends nothing. With a sharded state, the ranks vote on timed checkpoints, and so agree on them too.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -39,7 +39,7 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     stopAfter = Infinity,
   } = inputs;
   const shouldValidate = !accumulates && isValidationStep;
-  // Once a stop is requested, other ranks may no longer join a validation, so it is left to the resumed run.
+  // After a stop request, a due validation is left to the resumed run, because other ranks may no longer join it.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
   // Checkpoints do not store accumulated gradients, so they are delayed until the next update.
   const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;

@@ -19,7 +19,7 @@ export class Checkpointer {
   /** Set if the step is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** When the first step after the last checkpoint began. A slow copy must not use up the next interval. */
+  /** When the first step after the last checkpoint began. The interval thus excludes the time of a slow copy. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
@@ -34,13 +34,13 @@ export class Checkpointer {
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
-  /** Starts the interval of checkpoint.everySeconds unless it is running. */
+  /** Starts the interval of `checkpoint.everySeconds`, unless the interval has already started. */
   beforeStep(): void {
     const { rank, clock, checkpointEverySeconds } = this.#request;
     if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
   }
 
-  /** What is due by the clock. All ranks call it once per step, since those of a sharded step vote. */
+  /** Whether a timed checkpoint or snapshot is due. All ranks call it in each step, because sharded ranks vote. */
   poll(accumulates: boolean): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
     if (accumulates) return {};
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
@@ -65,8 +65,8 @@ export class Checkpointer {
   }
 
   /**
-   * Copies weights and optimizer state to the host. Requires a drained pipeline, and that the checkpoint writer does
-   * not read an earlier step.
+   * Copies the weights and the optimizer state to the host. The pipeline must be drained, and the checkpoint writer
+   * must not be reading an earlier step from the state buffer.
    */
   copyState(): TrainingState {
     const trainer = this.#trainer;
@@ -87,7 +87,7 @@ export class Checkpointer {
 
   async #checkpoint(): Promise<void> {
     const { post, clock, agreeOnCheckpoint } = this.#request;
-    // Waiting for slow storage would stall all ranks until their all-reduce times out.
+    // Skip the checkpoint if the writer is busy. Waiting for it would stall all ranks until their all-reduce times out.
     const isReady = this.#canCopy();
     if (!((await agreeOnCheckpoint?.(isReady)) ?? isReady)) {
       this.#hasSkippedCheckpoint = true;
@@ -100,7 +100,7 @@ export class Checkpointer {
     post({ kind: 'checkpoint', state, pauseSeconds: (clock() - startedMs) / 1000 });
   }
 
-  /** Also taken if the group stops because a pod is terminating. */
+  /** Takes an in-memory snapshot if one is due, or if the group is stopping because a pod is terminating. */
   #snapshotToMemory(): void {
     const snapshots = this.#memorySnapshots;
     const trainer = this.#trainer;
@@ -122,14 +122,14 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
     if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
-    // Other ranks only compare their final weights.
+    // A rank that saves no checkpoint needs no optimizer slots, because it only compares its final weights.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;
     return tensors;
   }
 
-  /** With a sharded step: whether any rank wanted a checkpoint at the previous call, which hides the latency. */
+  /** Whether a checkpoint is wanted. Sharded ranks vote, and read the result one call later to hide its latency. */
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;
     if (this.#endVote()) return true;

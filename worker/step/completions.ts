@@ -9,7 +9,7 @@ import type { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import { trainStep } from './train-step.ts';
 
-/** With `Full` sharding, each pass gathers all weights between pods, while every rank waits. */
+/** Limits generation with `Full` sharding, where each pass gathers all weights between pods and every rank waits. */
 const maxFullyShardedSeconds = 60;
 const cutNote = ` [cut after ${maxFullyShardedSeconds} s]`;
 const cutWarning =
@@ -20,8 +20,8 @@ const cutWarning =
 type Pass = (feeds: readonly HostData[]) => HostData[];
 
 /**
- * Takes the tokens of each sequence, or undefined for one that has ended. Returns the next token of each, or undefined
- * while its prompt is still being read.
+ * Takes the tokens of each sequence, or undefined for a sequence that has ended. Returns the next token of each
+ * sequence, or undefined while that sequence's prompt is still being read.
  */
 type Predict = (sequences: readonly (readonly number[] | undefined)[]) => (number | undefined)[];
 
@@ -44,7 +44,7 @@ export class Completions {
     this.#post = post;
   }
 
-  /** No all-reduce may be in flight. Returns undefined if there are no prompts, or if `isStopped` cancels it. */
+  /** Completes the prompts while no all-reduce is in flight. Returns undefined without prompts, or after a stop. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
     if (this.#planned === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
@@ -90,14 +90,14 @@ export class Completions {
     if (sequences.some(({ hasEnded }) => !hasEnded))
       this.#post({ kind: 'warning', reason: 'CompletionsCut', message: cutWarning });
     return sequences.map(({ prompt, tokens, added, hasEnded }) => {
-      // Decoded with the prompt, because SentencePiece strips a leading space.
+      // The completion is decoded together with its prompt, because SentencePiece strips a leading space.
       const text = tokenizer.decode([...tokens, ...added]).slice(tokenizer.decode(tokens).length);
       return { prompt, completion: hasEnded ? text : text + cutNote };
     });
   }
 }
 
-/** The tokens of a prompt that the model sees. It needs at least one. */
+/** The end of a prompt that fits the model's context. An empty prompt becomes token 0, as the model needs an input. */
 const contextOf = (tokens: readonly number[], training: CompiledTraining) =>
   tokens.length === 0 ? [0] : tokens.slice(-trainedLengthOf(training));
 
@@ -150,7 +150,7 @@ function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, 
   };
 }
 
-/** Shifts the first `counts[row]` tokens of each row of `chunks` into the end of that row of `past`. */
+/** Appends the first `counts[row]` tokens of each row of `chunks` to that row of `past`, dropping its oldest. */
 function append(past: Float32Array, chunks: Float32Array, counts: readonly number[], chunkLength: number): void {
   const rowSize = past.length / counts.length;
   const tokenSize = chunks.length / counts.length / chunkLength;

@@ -1,6 +1,6 @@
 import { formatPercent } from '../format.ts';
 
-/** Ignored, because the prefetch queue is still filling. */
+/** The first steps are not measured, because the prefetch queue is still filling. */
 const warmupSteps = 10;
 const windowSteps = 20;
 const maxStallFraction = 0.2;

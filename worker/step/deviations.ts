@@ -9,7 +9,7 @@ export interface MemoryStats {
   device: DeviceMemory | undefined;
 }
 
-/** Tolerated excess of the device allocator over the plan, for size rounding and small temporary workspaces. */
+/** How far the device allocator may exceed the plan without a warning. It rounds sizes up and holds workspaces. */
 const slack = { share: 0.1, bytes: 64 * 2 ** 20 };
 
 type Kind = 'ledger' | 'device';

@@ -25,13 +25,13 @@ export interface EvaluatorOptions {
   /** Monotonic milliseconds. */
   clock: () => number;
   warn: (message: string) => void;
-  /** May throw a more accurate error than the default, which blames the validation data. */
+  /** Called for a non-finite metric. It may throw a better error than the default, which blames the validation data. */
   onNonFinite: () => void;
 }
 
 /** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
-/** Well below the smallest communication.timeoutSeconds. */
+/** How often a compiling rank votes. This must be well below the smallest `communication.timeoutSeconds`. */
 const compilingVoteMs = 250;
 
 /** A pass over this rank's shard of the validation data. */
@@ -105,7 +105,7 @@ export class Evaluator {
   }
 
   /**
-   * Call before each forward pass. With sharded weights, all ranks take part in it, so they vote on stopping.
+   * Call before each forward pass. With sharded weights, every pass needs all ranks, so they vote on whether to stop.
    * @returns false if the pass must not run. Otherwise, {@link awaitOthers} must follow the last pass.
    */
   joinBatch(isStopped: () => boolean): boolean {
@@ -125,8 +125,8 @@ export class Evaluator {
   }
 
   /**
-   * Awaits a compilation that only some ranks need. With sharded weights, the others wait in a collective meanwhile,
-   * which would time out unless this rank keeps voting.
+   * Awaits a compilation that only some ranks need. With sharded weights, this rank keeps voting meanwhile, because the
+   * other ranks wait in a collective that would otherwise time out.
    */
   async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
     if (this.#options.training.gathers === undefined) return await compiling;

@@ -35,7 +35,7 @@ export interface GradientReducer {
   await(bucket: number, isTimed?: boolean): number;
   /** Timing of an awaited bucket's all-reduce. On a GPU it is available only if submitted with `isTimed`. */
   transferOf(bucket: number): Transfer | undefined;
-  /** For an eager engine, after `await`. */
+  /** Returns a part of the reduced bucket. Only an eager engine calls it, after `await`. */
   reducedGradient(part: BucketRegion): Float32Array;
   /** For the XLA engine, after `await`: ensures that the gradient buffer holds these consecutive reduced buckets. */
   copyBack(buckets: readonly number[], buffer: Handle): void;
@@ -55,7 +55,7 @@ export interface GradientReducer {
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = {
     now: () => {
-      // A mark waits for XLA's CPU plugin. Otherwise a segment's time would count as the next gradient copy.
+      // A mark waits for XLA's CPU plugin to finish. Otherwise a segment's time would be charged to the next copy.
       if (this.#engine.compiler !== undefined) this.#engine.mark();
       return monotonicMs();
     },
@@ -120,10 +120,10 @@ export class HostReducer implements GradientReducer {
   }
 }
 
-/** The backward passes whose median times decide the launch order, from 0. Earlier ones still load their kernels. */
+/** The zero-based backward passes whose median times decide the launch order. Earlier passes still load kernels. */
 const timedPasses = { first: 3, count: 3 };
 
-/** Agreed by all ranks. */
+/** The inputs from which the launch order is planned. They are the same on all ranks. */
 export interface DeviceSchedule {
   plan: AllReducePlan;
   constants: LinkConstants;
@@ -131,8 +131,8 @@ export interface DeviceSchedule {
 
 /**
  * All-reduces gradient buffers in place, directly between GPUs. At first, it launches buckets as they become ready.
- * After timing a few backward passes, the ranks agree on their times, and follow the order of `planLaunches`. Only that
- * timing and `awaitCounts` block the host.
+ * After timing a few backward passes, the ranks average their times and follow the order that `planLaunches` derives
+ * from them. Only that timing and `awaitCounts` block the host.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
@@ -144,13 +144,13 @@ export class DeviceReducer implements GradientReducer {
   readonly #storage = new Map<number, { buffer: Handle; first: number }>();
   /** The timed launches of each bucket, as marks of {@link clock}. */
   readonly #timed = new Map<number, NonNullable<Transfer['launches']>>();
-  /** The buckets of the current backward pass so far, with the mark of their submission if the pass is timed. */
+  /** The buckets submitted so far in this backward pass. In a timed pass, each has the timestamp of its submission. */
   readonly #submitted = new Map<number, number | undefined>();
-  /** For each timed pass and bucket, the seconds from the first submission to that of the bucket. */
+  /** For each timed pass and bucket, the seconds from the pass's first submission to the bucket's submission. */
   readonly #readySeconds: number[][] = [];
   #passes = 0;
   #order: readonly Launch[] | undefined;
-  /** How much of {@link #order} the current pass has launched. */
+  /** The number of entries of {@link #order} that the current pass has launched. */
   #launched = 0;
 
   /** @param buckets all buckets, by id */
@@ -215,7 +215,7 @@ export class DeviceReducer implements GradientReducer {
     return this.#allReduce.waitedSeconds();
   }
 
-  /** Takes the launches that only waited for this bucket. */
+  /** Records that `bucket` was submitted, and returns the launches that can start now. */
   #launchable(bucket: number): readonly Launch[] {
     const { elements, elementBytes = 4 } = this.#buckets[bucket]!;
     if (this.#schedule !== undefined) {
@@ -254,7 +254,7 @@ export class DeviceReducer implements GradientReducer {
     this.#passes += 1;
   }
 
-  /** An all-reduce gives every rank the same bits, so all plan the same order. */
+  /** Plans the launch order from all-reduced times. Every rank gets the same bits, and so the same order. */
   #agreeOnOrder({ plan, constants }: DeviceSchedule): Launch[] {
     const gradients = gradientBuckets(this.#buckets);
     const medians = gradients.map(

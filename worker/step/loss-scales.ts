@@ -24,10 +24,10 @@ interface Window {
 }
 
 /**
- * Supplies each batch with the scales that normalize its loss terms by their counts over all ranks and the accumulation
- * window. Counts are all-reduced one window ahead, so they never queue behind the gradients that the forward pass
- * overlaps with. From the first step until {@link close}, exactly one such all-reduce is in flight.
- * See docs/design/engines-and-memory.md.
+ * Supplies each batch with the scales that divide each loss term by its count, such as its number of tokens, over all
+ * ranks and the whole accumulation window. The counts are all-reduced one window ahead, so that they never queue behind
+ * the previous step's gradients. From the first step until {@link close}, exactly one all-reduce of counts is in
+ * flight. See docs/design/engines-and-memory.md.
  */
 export class LossScales {
   readonly #plan: CountPlan;
@@ -56,7 +56,7 @@ export class LossScales {
   async next(): Promise<ScaledBatch> {
     if (this.#ready.length === 0) {
       const window = this.#ahead ?? (await this.#submitWindow());
-      // The optimizer averages gradients over these micro-batches, which the scale cancels.
+      // The optimizer divides the gradients by the number of micro-batches, so the scale multiplies by that number.
       const microBatches = this.#request.worldSize * window.batches.length;
       const scales = Array.from(this.#globalCounts(window), (count) =>
         Float32Array.of(count === 0 ? 0 : microBatches / count),
@@ -75,7 +75,7 @@ export class LossScales {
     if (this.#ahead !== undefined) this.#globalCounts(this.#ahead);
   }
 
-  /** The window after the last step is empty. */
+  /** Loads the next window's batches and starts the all-reduce of their counts. After the last step, there are none. */
   async #submitWindow(): Promise<Window> {
     const { reducer } = this.#request;
     const lastStep = this.#trainer.weights.schedule.windowEnd(this.#loadedStep);

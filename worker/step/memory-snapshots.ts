@@ -8,11 +8,11 @@ export interface SnapshotBuffer {
   step: Int32Array;
 }
 
-/** Two ranks take snapshots independently, and each pauses all ranks, so they cost at most 2 % together. */
+/** The share of time for one rank's snapshots. Two ranks take them, and each pauses all ranks: 2 % in total. */
 const maxTimeShare = 0.01;
 /** A recovery takes longer than this, so more frequent snapshots would gain nothing. */
 const minIntervalMs = 1000;
-/** Assumed for the first copy, which takes the page faults. */
+/** The assumed speed of the first copy, which is slow because it causes the buffer's page faults. */
 const firstCopyBytesPerMs = 1e6;
 
 /** Spaces the in-memory snapshots of one rank by their measured cost. */

@@ -22,8 +22,8 @@ export interface StepDone {
    */
   loss: number | undefined;
   /**
-   * The loss on this rank's samples, which stands in for that mean until it is known. `loss` cannot, since it also
-   * varies with the rank's share of the tokens. The two are the same if the loss has several terms.
+   * The mean loss of this rank's samples, which is shown until the mean over all ranks is known. `loss` is unsuitable
+   * for that, since it also varies with the rank's share of the tokens. Both are equal if the loss has several terms.
    */
   ownLoss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
@@ -52,16 +52,16 @@ export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
   state: TrainingState;
-  /** The frozen weights that are on the device already, by name. `state` lacks them, and the run frees them. */
+  /** The frozen weights that are already on the device, by name. They are not in `state`, and the run frees them. */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * If set, checkpoints overwrite the tensors of `state` while nobody holds this lock, and their reader must check them
-   * for non-finite values. Otherwise each checkpoint is a new copy.
+   * With this lock, a checkpoint overwrites the tensors of `state` while nobody holds the lock, and whoever reads the
+   * checkpoint must check it for non-finite values. Without the lock, each checkpoint is a new copy.
    */
   stateLock?: StateLock | undefined;
   /**
-   * All ranks save a sharded state at the same step. This sends whether this rank's state buffer is free, and
-   * resolves to whether those of all ranks are.
+   * Makes all ranks save a sharded state at the same step. It takes whether this rank's state buffer is free, and
+   * resolves to whether the buffers of all ranks are free.
    */
   agreeOnCheckpoint?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
@@ -92,7 +92,7 @@ export type TrainingEvent =
   | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
   | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
-  /** The rank now waits for something else. */
+  /** The rank has entered another phase, such as its first step or a validation. */
   | { kind: 'phase'; phase: StartupPhase }
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The loop then waits for the group's decision. */
@@ -101,7 +101,7 @@ export type TrainingEvent =
   | { kind: 'completions'; step: number; samples: Completion[] }
   /** The state that was just validated is the best so far. Only rank 0 sends it, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
-  /** Likewise: a copy of the state for a periodic checkpoint. The final state is in {@link Finished}. */
+  /** The state for a periodic checkpoint, from the same ranks as `best`. The final state is in {@link Finished}. */
   | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */

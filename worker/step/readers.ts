@@ -12,8 +12,8 @@ const maxStepsInFlight = 2;
 const maxNumbers = 16;
 
 /**
- * Reads scalars such as the loss asynchronously, into memory that is reused two steps later. Larger tensors are
- * read synchronously.
+ * Reads scalars such as the loss asynchronously, into memory that is reused two steps later. Larger tensors are read
+ * synchronously.
  */
 export class StepReader {
   readonly #engine: Engine;

@@ -13,7 +13,7 @@ export interface RecordedTraining {
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
-  /** A step awaits its own collectives, and its forward pass has some too. */
+  /** Whether the step is sharded. It then awaits its own collectives, and has some in its forward pass too. */
   isSharded?: boolean;
 }
 
@@ -42,14 +42,14 @@ interface Awaited {
   ready: number;
   needed: number;
   transfer: Transfer;
-  /** When the thread or GPU was unblocked. */
+  /** When the wait ended for the thread or the GPU. */
   over: number;
 }
 
 /** Profiles the compute thread from the start of a step to the end of the next forward pass. */
 export class StepRecorder {
   readonly #options: RecordedTraining;
-  /** One-based. The next step is observed too, since it consumes this step's gradients. */
+  /** The one-based step that is recorded. The next step is observed too, since it applies this step's gradients. */
   readonly step: number;
   readonly #starts: ActivityStart[] = [];
   #hasBegunBackward = false;

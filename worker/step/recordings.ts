@@ -1,7 +1,7 @@
 import type { RecordedStep } from '../communication/timeline/recorded-step.ts';
 import { type RecordedTraining, StepRecorder } from './recorder.ts';
 
-/** Skips the slow warm-up steps. */
+/** The first step to record. Earlier steps are slow because they are still warming up. */
 export const firstRecordedStep = 10;
 
 export interface RecordingsOptions extends RecordedTraining {
@@ -24,8 +24,8 @@ export class Recordings {
   /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // If the last recorded step drained the pipeline, `ended` dropped it while its all-reduces could still write
-      // timestamps. They have completed by now, so those timestamps can be freed.
+      // Free the timestamps of a recording that `ended` dropped because its step drained the pipeline. `ended` could
+      // not free them, since the step's all-reduces might still have been writing to them.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }

@@ -17,9 +17,9 @@ export interface StepContext {
   reducer: GradientReducer;
   /** Copies a value to the host. `which` is the index of the read within the step. */
   reader: (handle: Handle, which: number) => Reading;
-  /** Called after each event, any of which may have blocked. */
+  /** Called after each event, since any event may have blocked the thread for a while. */
   afterEvent?: () => void;
-  /** Set for training steps. The waits of validation and of the prologue are not exposed communication. */
+  /** Whether waits count as exposed communication. They do in training steps, but not in validation or the prologue. */
   timesWaits?: boolean;
   seed: number;
   rank: number;

@@ -22,9 +22,9 @@ export interface InFlightStep {
   loss: Reading | undefined;
   /** See {@link ScaledBatch.lossWeight}. */
   lossWeight?: number | undefined;
-  /** Read after the loss, and as asynchronously. */
+  /** The squared gradient norm, which is read asynchronously after the loss. */
   squaredNorm: Reading | undefined;
-  /** Likewise. Set if gradients are quantized. */
+  /** The rounding error of quantized gradients, which is read asynchronously too. */
   roundingError?: Reading | undefined;
 }
 

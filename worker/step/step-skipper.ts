@@ -9,23 +9,23 @@ import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
 
 /**
- * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. The ranks vote,
- * because only one of them can see a loss or a shard of a reduced gradient. With gradient accumulation, the whole
- * window is skipped. As in PyTorch, the data and the learning rate schedule advance; unlike in PyTorch, moving averages
- * are unchanged too.
+ * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. The ranks vote, because
+ * each rank sees only its own loss and its own shard of a reduced gradient. With gradient accumulation, the whole
+ * window is skipped. As in PyTorch, the data and the learning rate schedule still advance. Unlike in PyTorch, a skipped
+ * step also leaves the moving averages unchanged.
  */
 export class StepSkipper {
   readonly #request: RunRequest;
   readonly #weights: Weights;
   readonly #voteBucket: number;
-  /** The two parts of the plan's drain. */
+  /** The plan's drain, split into the waits for the reduced gradients and the updates that apply them. */
   readonly #waits: Schedule;
   readonly #updates: Schedule;
   /** This rank has seen a non-finite value in the current accumulation window. */
   #foundNonFinite = false;
   #averages: Map<number, Float32Array>;
 
-  /** For {@link StepContext}. On an eager engine, records non-finite local assignments instead of throwing. */
+  /** The optimizer for {@link StepContext}. On an eager engine, it records a non-finite value instead of throwing. */
   readonly optimizer: StepContext['optimizer'] = {
     update: (...args) => this.#weights.update(...args),
     average: (...args) => this.#weights.average(...args),
@@ -86,7 +86,7 @@ export class StepSkipper {
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
-    // The all-reduce also writes NaN to the padding between gradients, which no later step overwrites.
+    // Clear the buckets: the all-reduce also wrote NaN to the padding between gradients, which nothing overwrites.
     for (const sum of nonFinite) sum.fill(0);
     return nonFinite.length === 0;
   }
@@ -111,7 +111,7 @@ export class StepSkipper {
     this.#foundNonFinite = false;
   }
 
-  /** Steps that only accumulate assign moving averages immediately, so a skipped window must restore them. */
+  /** Copies the moving averages for a skipped window to restore, since accumulating steps assign them at once. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
     const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];

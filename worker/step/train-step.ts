@@ -87,14 +87,14 @@ const handlers: {
   copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 
-  // No communication: single-rank updates and gradient accumulation.
+  // These events need no communication: they serve single-rank updates and gradient accumulation.
   apply: ({ variable, value, pass }, { optimizer, ledger }, { step }) =>
     optimizer.apply(variable, ledger.handleOf(value), step, pass),
   accumulate: ({ variable, value, isLast }, { optimizer, ledger }, { step }) =>
     optimizer.assign(variable, ledger.handleOf(value), isLast ? 0 : 1, step),
 };
 
-/** Compiled code cannot throw, so XLA would only report a NaN loss. */
+/** Checks embedding indices on the host. Compiled code cannot throw, so XLA would only report a NaN loss. */
 function checkIndices({ name, numEmbeddings }: Feed, indices: HostData): void {
   if (numEmbeddings === undefined) return;
   for (let at = 0; at < indices.length; at++) {

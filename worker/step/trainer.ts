@@ -22,7 +22,7 @@ import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, Weights } from './weights.ts';
 
-/** Asked once per step, after its backward pass. */
+/** Tells what is due after a step. It is called once per step, after the backward pass. */
 type DueAfter = (
   step: number,
   accumulates: boolean,
@@ -44,7 +44,7 @@ export class Trainer {
   readonly #stepContext: StepContext;
   readonly #batches: AsyncIterator<PreparedBatch>;
   readonly #shard: DataShard & StepRange & { globalBatchSize: number };
-  /** Follows the feeds of each batch, if the step has padding. */
+  /** Marks the real samples if the batch has padding. It is appended to the feeds of each batch. */
   readonly #sampleMask: Float32Array | undefined;
   readonly #lossScales: LossScales | undefined;
   readonly #losses: StepReader;
@@ -240,7 +240,7 @@ function sampleMaskOf({ rank, batchSize, globalBatchSize }: DataShard & { global
   return Float32Array.from({ length: batchSize }, (_, at) => Number(rank * batchSize + at < globalBatchSize));
 }
 
-/** Rank 0 records timelines of some steps, if they overlap with an all-reduce. */
+/** Only rank 0 records timelines, and only if its steps overlap with an all-reduce. */
 function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
   if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {

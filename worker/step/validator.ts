@@ -69,9 +69,9 @@ export function openValidator(
     const isStopping = () => step < steps && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
-    // Ranks with sharded weights agree on a stop, so either all of them generate or none.
+    // Ranks with sharded weights agree on a stop, so either all of them generate completions or none does.
     if (measures !== undefined) await generate(step);
-    // A best model cannot be skipped. Until the decision, the other ranks wait without an all-reduce timeout.
+    // Wait for the state buffer, because a best model must not be skipped. This cannot make an all-reduce time out.
     const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([stateLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;

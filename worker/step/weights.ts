@@ -27,7 +27,7 @@ export class Weights {
   readonly #start: number;
   /** Cached optimizer operations for step `of`, with and without weight decay. */
   #ops: { of: number; decaying: OptimizerOps; exempt: OptimizerOps } | undefined;
-  /** The last step for which a gradient norm was started. */
+  /** The last step for which the sum of a gradient norm was started. */
   #normStep = -1;
   /** Whether weight decay applies, by variable index. */
   readonly #decays: readonly boolean[];
@@ -133,14 +133,14 @@ export class Weights {
     if (found !== undefined) throw this.#nonFinite(found.index, step);
   }
 
-  /** `data` must be finite. */
+  /** Replaces the values of a variable with `data`, which must be finite. */
   overwrite(variable: number, data: Float32Array): void {
     const { compiler } = this.#engine;
     if (compiler === undefined) this.#eager.average(this.handleOf(variable), data, 1);
     else compiler.overwrite(this.handleOf(variable), data);
   }
 
-  /** Only the plans of eager engines have update events. */
+  /** The engine as an eager one. The cast is safe because only the plans of eager engines have update events. */
   get #eager(): EagerEngine {
     return this.#engine as EagerEngine;
   }
@@ -150,7 +150,7 @@ export class Weights {
     return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
   }
 
-  /** Bias correction counts only the updates that were applied. */
+  /** The optimizer operations of a step. Adam's bias correction does not count skipped updates. */
   #opsOf(step: number, learningRate: number, decays: boolean): OptimizerOps {
     const applied = Math.max(0, this.schedule.updateOf(step) - this.skippedSteps);
     return optimizerOps(this.#settings, applied, learningRate, decays);

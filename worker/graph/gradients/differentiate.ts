@@ -79,7 +79,7 @@ export function differentiate(
   return gradients;
 }
 
-/** Like {@link differentiate}, for a step that never runs. */
+/** Gives each source a gradient of zero. It replaces {@link differentiate} for a training step that never runs. */
 export function zeroGradients(recording: Recording, sources: readonly ValueId[]): Map<ValueId, ValueId> {
   recording.isLoss = false;
   recording.role = 'weightGradient';

@@ -28,7 +28,7 @@ const variants: Readonly<Record<string, Gelu>> = {
   },
 };
 
-/** Gives GELU a gradient that needs only its input. That of tf.layers keeps three tensors and computes powers. */
+/** Gives GELU a gradient that needs only its input. The gradient of tf.layers keeps three tensors and is slower. */
 export function useGeluGradient(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const activated = layer as { activation?: Activation };
@@ -37,7 +37,7 @@ export function useGeluGradient(model: LayersModel): void {
     if (activation === undefined || variant === undefined) continue;
     activation.apply = (x) => gelu(x, variant);
     if (layer.getClassName() !== 'Dense') continue;
-    // A dense layer fuses its bias into the matmul only if it can also fuse its activation.
+    // Run the dense layer without its activation, or it would not fuse its bias into the matmul.
     const call = layer.call.bind(layer);
     layer.call = (inputs, options) => {
       using _linear = override(activated, { activation: { getClassName: () => 'linear', apply: (x) => x } });

@@ -84,7 +84,7 @@ export function useFasterNormalizations(model: LayersModel): void {
   }
 }
 
-/** In training and over the last axis, a single kernel replaces thirteen. */
+/** Replaces thirteen kernels with one. It applies only in training, and only over the last axis. */
 function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Tensor | undefined {
   const { axis, gamma, beta, movingMean, movingVariance, epsilon, momentum } = layer;
   if (!training || (axis !== -1 && axis !== x.rank - 1)) return undefined;
@@ -98,7 +98,7 @@ function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Ten
   return y;
 }
 
-/** Broadcasts. tf.layers tiles the statistics and weights to the size of x, and its gradients need one op per tile. */
+/** Broadcasts the statistics and weights. tf.layers tiles them instead, so its gradients need one op per tile. */
 function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Tensor {
   const axes = [axis].flat();
   const sizes = x.shape.map((size, at) => (axes.includes(at) ? size : 1));

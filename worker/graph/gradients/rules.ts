@@ -5,7 +5,7 @@ import { convolution, depthwiseConvolution } from './convolution-rules.ts';
 import { resizeRules } from './resize-rules.ts';
 import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
-/** The axes of a reduction, which Max calls `reductionIndices`, and the shape of its result if they are kept. */
+/** The axes of a reduction (Max calls them `reductionIndices`), and the shape of its result with `keepDims`. */
 function reducedAxes({ inputShape, attrs }: RuleContext): { axes: number[]; kept: number[] } {
   const shape = inputShape('x');
   const axes = tf.util.parseAxisParam((attrs['reductionIndices'] ?? attrs['axis'] ?? null) as number[], shape);
@@ -104,7 +104,7 @@ const topK: GradientRule = ({ dy, inputShape, output }) => ({
   },
 });
 
-/** Of a gather with `batchDims`. TensorFlow.js supports only one such axis, and uses several ops per sample. */
+/** The gradient of a gather with `batchDims`. TensorFlow.js supports one batch axis, with several ops per sample. */
 export const batchedGather: GradientRule = ({ dy, input, inputShape, attrs }) => ({
   x: () => {
     const shape = inputShape('x');
@@ -140,7 +140,7 @@ const softmaxCrossEntropy: GradientRule = ({ dy, input, inputShape }) => ({
   },
 });
 
-/** By kernel name: the gradients that TensorFlow.js lacks, and those of its own that are wrong, slow or retain more. */
+/** By kernel name: rules for gradients that TensorFlow.js lacks, gets wrong, or computes with more time or memory. */
 export const gradientRules: Readonly<Record<string, GradientRule>> = {
   ...resizeRules,
   Attention: attention,

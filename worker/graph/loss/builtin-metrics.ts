@@ -119,7 +119,7 @@ function binaryScores(input: MetricInput): Tensor {
     : tf.sub(prediction, 0.5);
 }
 
-/** Binary decisions are pooled, two classes are scored by class 1, and more classes are macro-averaged. */
+/** The counts for precision, recall and F1. Binary decisions are pooled, and of two classes only class 1 counts. */
 function defaultCounts(input: MetricInput): Tensor {
   if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
   const counts = multiclassCounts(input);
@@ -168,7 +168,7 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
   return tf.unsortedSegmentSum(tf.reshape(weights, [-1]), tf.reshape(bins, [-1]) as never, size);
 }
 
-/** Bins per class. All classes together are limited, because every rank sends its histograms to rank 0. */
+/** Limits of the histogram bins per class and in total. The total is limited because all ranks send it to rank 0. */
 const aucBins = { min: 96, max: 4096, total: 24_576 };
 
 /** One-vs-rest histograms of the scores of negatives and positives, `[classes, 2 × bins]`. */
@@ -182,7 +182,7 @@ function scoreHistograms(input: MetricInput): Tensor {
   const [scores, actual] = isBinary(input)
     ? [binaryScores(input), actualPositives(input)]
     : [logOdds(input.scoreFor('softmaxCrossEntropy')), oneHot(labelsOf(input), input.prediction)];
-  // Softsign saturates slowly, so it separates the tiny probabilities of a rare class, unlike evenly spaced thresholds.
+  // Bin by softsign, which saturates slowly. Evenly spaced thresholds would merge a rare class's tiny probabilities.
   const finite = tf.clipByValue(scores, -1e5, 1e5);
   const softsign = tf.div(finite, tf.add(tf.abs(finite), 4));
   const bin = tf.floor(tf.mul(tf.add(softsign, 1), bins / 2));

@@ -17,7 +17,7 @@ interface TermInput {
   mask: Mask;
 }
 
-/** Computes the loss of one output. Only a custom loss can have several means. */
+/** Computes the loss of one output. Only a custom loss can return several means. */
 export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
 
 /** The weighted terms of the loss, without regularization penalties. `fed` holds the objective's targets, in order. */

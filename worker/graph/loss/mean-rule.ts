@@ -1,6 +1,6 @@
 /**
- * Decides from its graph whether a custom loss is a mean over samples. The loss is traced for a batch and for one of
- * twice the size. What doubles between the two traces, an axis or a constant, stands for the number of samples.
+ * Decides from its graph whether a custom loss is a mean over samples. The loss is traced for two batches, one twice as
+ * large as the other. An axis or a constant that doubles between the traces stands for the number of samples.
  */
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../graph.ts';
@@ -17,7 +17,7 @@ type Degree = number;
 
 const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
 
-/** Whether each total of a batch is the sum of those of its parts. */
+/** Whether each sum and count of a batch can be obtained by adding up the sums and counts of the batch's parts. */
 export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
   const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
   if (kernelsOf(single) !== kernelsOf(double)) return false;
@@ -48,16 +48,16 @@ export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean
 
 interface Operand {
   rank: number;
-  /** −1 if it has none. */
+  /** The index of the batch axis, or −1 if the operand has none. */
   batchAxis: number;
-  /** It depends on the samples, but has no batch axis. */
+  /** Whether the operand depends on the samples but has no batch axis, like a sum over the batch. */
   isAggregate: boolean;
   degree: Degree;
 }
 
 function degreeOfResult({ kernel, attrs }: Node, inputs: readonly Operand[], hasBatchAxis: boolean): Degree {
   const [a, b] = inputs;
-  // A range as long as the batch numbers its samples.
+  // A node without inputs that has a batch axis, such as a range, depends on the position of each sample.
   if (a === undefined) return hasBatchAxis ? NaN : 0;
   const aggregates = inputs.filter(({ isAggregate }) => isAggregate).length;
   if (aggregates > 0 && hasBatchAxis) return NaN;
@@ -79,7 +79,7 @@ function dataOf({ constants }: LossTrace, id: ValueId): ArrayLike<number> {
   return constants.find(({ value }) => value === id)?.data ?? [];
 }
 
-/** Doubling is exact in floating point. */
+/** The degree of a constant, from its values in both traces. `===` is safe because doubling a float is exact. */
 function degreeOfConstant(single: ArrayLike<number>, double: ArrayLike<number>): Degree {
   const scalesBy = (factor: number) =>
     single.length === double.length && Array.from(single).every((value, at) => factor * value === double[at]);

@@ -18,7 +18,7 @@ export function maskedMean(values: Tensor, mask: Mask): Ratio {
   return { sum: tf.sum(masked(tf.cast(values, 'float32'), mask)), count: unmaskedCount(values.size, mask) };
 }
 
-/** A scalar mean is weighted by the batch size. */
+/** Converts a scalar mean to a ratio whose count is the batch size. */
 export function toRatio(mean: Mean, samples: number): Ratio {
   if (!(mean instanceof tf.Tensor)) return mean;
   return { sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
@@ -45,8 +45,8 @@ export interface NormalizedLoss {
 
 /**
  * Adds up the terms of the training loss. A term whose count varies with the batch is multiplied by a scale that the
- * trainer derives from the global count; see step/loss-scales.ts. A constant count needs no all-reduce, and one that
- * depends on weights or random numbers is unknown before the step, so both are applied locally.
+ * trainer derives from the global count; see step/loss-scales.ts. Two kinds of terms are divided by their local count
+ * instead: a constant count needs no all-reduce, and a count that depends on weights or randomness is not known ahead.
  */
 export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
   const scales: LossScaleFeed[] = [];

@@ -1,6 +1,6 @@
 /**
- * Masks the padding of a global batch that the ranks do not divide. Every term of the loss becomes a sum and a count
- * over the real samples, which `normalizeLoss` divides by the count of all ranks. See docs/design/data-and-models.md.
+ * Masks the padding of a global batch that does not divide evenly among the ranks. Each loss term becomes a sum and a
+ * count over the real samples, and `normalizeLoss` divides by the global count. See docs/design/data-and-models.md.
  */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
 import type { DType } from '../../engine/tensor.ts';
@@ -26,13 +26,13 @@ interface Run {
   size: number;
 }
 
-/** A recording treats constants of up to 16 elements otherwise than larger ones, and both traces must be alike. */
+/** The batch size for tracing. It exceeds 16, because a recording treats constants of up to 16 elements differently. */
 const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
   readonly #mask: Tensor;
-  /** Runs of places that are all samples or all padding, on every rank. Only one rank has both kinds. */
+  /** Ranges of the batch that hold only samples or only padding, on every rank. Only one rank has both kinds. */
   readonly #runs: Run[];
   readonly #customLosses: { loss: CustomLoss; given: LossArguments }[] = [];
 
@@ -52,7 +52,7 @@ export class Padding {
     return mask === undefined ? this.#mask : masked(mask, this.#mask);
   }
 
-  /** Evaluates a custom loss without the padding. It reduces the batch itself, so it is called once for each run. */
+  /** Evaluates a custom loss without the padding. Such a loss reduces the batch itself, so it is called per run. */
   customLoss(loss: CustomLoss, given: LossArguments): Ratio[] {
     this.#customLosses.push({ loss, given });
     const termsByRun = this.#runs.map((run) => {
@@ -68,7 +68,7 @@ export class Padding {
     );
   }
 
-  /** Why a custom loss cannot be masked, if one cannot. This traces it again, so the recording must have ended. */
+  /** The reason why a custom loss cannot be masked, if any. It traces the loss again, so call it after recording. */
   lossObstacle(backend: CaptureBackend): string | undefined {
     const areMeans = this.#customLosses.every(({ loss, given }) =>
       isMeanOverSamples(trace(backend, loss, given, tracedSamples), trace(backend, loss, given, 2 * tracedSamples)),
@@ -101,7 +101,7 @@ function samplesOf(batch: LossArguments, { start, size }: Run): LossArguments {
   return mapTensors(batch, slice) as LossArguments;
 }
 
-/** Keeps the nesting of lists and records. */
+/** Applies `map` to each tensor in nested lists and records, and keeps their structure. */
 function mapTensors(value: unknown, map: (tensor: Tensor) => Tensor): unknown {
   if (value === undefined) return undefined;
   if (value instanceof tf.Tensor) return map(value);

@@ -17,7 +17,7 @@ export interface RecordedRouting {
   loadBalancingWeight: number;
 }
 
-/** Runs a forward pass, and also returns the routing of all its layers but those of a reference model. */
+/** Runs a forward pass, and also returns the decisions of all routers that are not part of a reference model. */
 export function recordRouting<T>(recording: Recording, model: LayersModel, forward: () => T) {
   const { referenceLayers } = pretrainedParts(model);
   const routings: RecordedRouting[] = [];
@@ -37,10 +37,10 @@ interface Targets {
 }
 
 /**
- * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4), with the shares of all layers
- * averaged as in transformers: E · Σₑ fₑ · Pₑ, which is `topK` for a uniform routing. It is computed for each sample,
- * and the samples count by their tokens, so it does not depend on how a batch is split over ranks and steps.
- * @returns one term for each kind of router that has a weight
+ * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4): E · Σₑ fₑ · Pₑ, which is `topK`
+ * for a uniform routing. As in transformers, f and P are averaged over all layers. The loss is computed per sample and
+ * weighted by the sample's tokens, so it does not depend on how a batch is split over ranks and steps.
+ * @returns one term for each kind of router whose `loadBalancingWeight` is positive
  */
 export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets, padding?: Padding): Ratio[] {
   const weighted = routings.filter(({ loadBalancingWeight }) => loadBalancingWeight > 0);
@@ -59,13 +59,13 @@ export function loadBalancingTerms(routings: readonly RecordedRouting[], targets
   });
 }
 
-/** The metric `expertImbalance`, from the tokens of each expert in each layer. Nothing for a dense model. */
+/** The metric `expertImbalance`, from each expert's token count in each layer. A dense model gets an empty list. */
 export function expertImbalance(routings: readonly RecordedRouting[], targets: Targets) {
   if (routings.length === 0) return [];
   const width = Math.max(...routings.map(numExpertsOf));
   const rows = routings.map((routing) => {
     const counts = tf.sum(sumOverTokens(assignments(routing), tokenMask(routing, targets)), 0);
-    // Negative counts fill the row of a layer with fewer experts.
+    // A layer with fewer experts than the widest one pads its row with −1.
     return counts.size === width ? counts : tf.pad(counts, [[0, width - counts.size]], -1);
   });
   const statistics: Statistics = { formula: 'imbalance', sums: tf.stack(rows) };
@@ -85,8 +85,8 @@ function sumOverTokens(values: Tensor, isToken: Tensor): Tensor {
 }
 
 /**
- * `[batchSize, length, 1]`: 0 for padding, which is what follows the last label of a sample. Without a label for each
- * position, all positions count.
+ * A mask of `[batchSize, length, 1]` that is 0 for padding, meaning all positions after a sample's last label. If the
+ * batch has no label per position, the mask is 1 everywhere.
  */
 function tokenMask({ experts }: RecordedRouting, { objective, fed, batchSize }: Targets): Tensor {
   const shape = [batchSize, experts.shape[0] / batchSize];

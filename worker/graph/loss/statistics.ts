@@ -35,7 +35,7 @@ export function splitStatistics(metrics: readonly MetricLayout[], numbers: Itera
 }
 
 const total = (values: Row) => values.reduce((sum, value) => sum + value, 0);
-/** As scikit-learn's `zero_division=0`. */
+/** Division by 0 gives 0, as with scikit-learn's `zero_division=0`. */
 const divide = (sum = 0, count = 0) => (count === 0 ? 0 : sum / count);
 const average = (values: Row) => divide(total(values), values.length);
 
@@ -64,8 +64,8 @@ function macroAverage(rows: readonly Row[], score: (row: Row) => number): number
 }
 
 /**
- * The probability that a positive outscores a negative, with ties counting half (the Mann–Whitney statistic). Undefined
- * unless there are both.
+ * The probability that a positive outscores a negative, with ties counting half (the Mann–Whitney statistic). It is
+ * undefined unless there are both positives and negatives.
  */
 function areaUnderRoc(histograms: Row): number | undefined {
   const positives = histograms.slice(histograms.length / 2);
