@@ -5,7 +5,7 @@ import { elementsOf } from './tensor.ts';
 export interface AttentionTarget extends Omit<EngineSettings, 'device'> {
   /** For example 9.0. It is 0 on the CPU. */
   computeCapability: number;
-  /** The error with which cuDNN has refused these calls. */
+  /** The error message, if cuDNN has already refused to compile the attention. */
   cudnnRefusal?: string | undefined;
   /** Set if XLA compiles without the GPU, and so cannot ask cuDNN for the size of its workspace. */
   isDeviceless?: boolean;
@@ -14,7 +14,7 @@ export interface AttentionTarget extends Omit<EngineSettings, 'device'> {
 /** `q` is [B, T, H, D] and `k` is [B, S, Hkv, D]. `mask` hides keys, and `positions` separates packed documents. */
 export type AttentionShapes = Record<'q' | 'k', TensorType> & Partial<Record<'mask' | 'positions', TensorType>>;
 
-/** How cuDNN separates documents or hides keys: by offsets, which skip the hidden scores, or by a bias. */
+/** The attention kernel. cuDNN hides keys either by offsets, which skip the hidden scores, or by adding a bias. */
 export type AttentionChoice =
   | { kernel: 'cudnn'; masking: 'none' | 'bias' | 'offsets' }
   | { kernel: 'plain'; reason: string };
@@ -23,8 +23,8 @@ export type AttentionChoice =
 export const attentionFallback = "attention falls back from cuDNN's fused kernel to ops that take more time and memory";
 
 /**
- * Chooses the kernel of an attention and its gradient on a GPU. Compiling without a GPU does not ask cuDNN, so the
- * rules come from these sources:
+ * Chooses the kernel of an attention and its gradient on a GPU. cuDNN cannot be asked when compiling without a GPU, so
+ * the rules are written out here. Each rule names which of these sources it comes from:
  *
  * - cuDNN frontend 1.18: `sdpa_support_surface.h`, and `CompositeSDPABackwardNode::pre_validate_node`.
  * - JAX 0.11.2: `check_is_flash_attention`, which guards the same custom calls of XLA.
@@ -40,28 +40,28 @@ export function chooseAttention(
   const keys = k.shape[1]!;
   const headSize = q.shape[3]!;
   const isHopper = Math.floor(computeCapability) === 9;
-  // Frontend: Ampere or newer, and 16-bit inputs.
+  // The frontend requires Ampere or newer, and 16-bit inputs.
   if (computeCapability < 8)
     return plain(`it needs compute capability 8.0, and this GPU has ${computeCapability.toFixed(1)}`);
   if (precision !== 'bfloat16') return plain('it needs training.precision BFloat16');
-  // Frontend: only Hopper's backward pass takes more than 128, although JAX admits 256 on Blackwell too.
+  // The frontend allows a head size above 128 only in Hopper's backward pass, although JAX allows 256 on Blackwell too.
   const maxHeadSize = isHopper ? 256 : 128;
   if (headSize % 8 !== 0 || headSize > maxHeadSize)
     return plain(`the head size must be a multiple of 8 and at most ${maxHeadSize}, but is ${headSize}`);
-  // The frontend refuses one query with one key, and PyTorch one key. One query selects kernels for decoding.
+  // The frontend refuses one query with one key, and PyTorch any single key. A single query selects decoding kernels.
   if (queries === 1 || keys === 1) return plain('it needs more than one query and key');
   if (cudnnRefusal !== undefined) return plain(`cuDNN refused it: ${cudnnRefusal}`);
 
   if (mask === undefined && positions === undefined) {
-    // Frontend.
+    // This rule is the frontend's.
     if (window !== undefined && queries > keys) return plain('a sliding window needs at least as many keys as queries');
     return { kernel: 'cudnn', masking: 'none' };
   }
-  // JAX: offsets need Hopper or newer, and are 32-bit. With them, the deterministic backward pass may store T² scores
-  // for each document.
+  // JAX requires Hopper or newer for offsets, which are 32-bit. Deterministic jobs avoid offsets, because their
+  // backward pass may then store T² scores for each document.
   const takesOffsets = computeCapability >= 9 && !deterministic && elementsOf(q.shape) < 2 ** 31;
   if (mask === undefined && maxDocuments !== undefined && takesOffsets) return { kernel: 'cudnn', masking: 'offsets' };
-  // JAX: a bias needs even lengths. Hopper is exempt, because the GPU tests pass with odd ones on an H200.
+  // JAX requires even lengths with a bias. Hopper is exempt, because the GPU tests pass with odd lengths on an H200.
   if (!isHopper && (queries % 2 !== 0 || keys % 2 !== 0))
     return plain(`with a mask or packing, the sequence lengths must be even, but are ${queries} and ${keys}`);
   return { kernel: 'cudnn', masking: 'bias' };

@@ -27,7 +27,7 @@ export function quantizedWords(elements: number, bits: QuantizedBits): number {
   return (blockCount(elements) * blockElements * quantizedElementBytes(bits)) / 4;
 }
 
-/** Includes the share of the scale. */
+/** The encoded size of one element, including its share of the block's scale. */
 export function quantizedElementBytes(bits: QuantizedBits): number {
   return bits / 8 + scaleBytes / blockElements;
 }

@@ -23,7 +23,7 @@ export interface CommunicationBuffer extends TensorType {
   region?: number | undefined;
 }
 
-/** The sets of buffers that share their memory, each with its largest first. */
+/** Groups the buffers that share their memory. The largest buffer of each group comes first. */
 export function regionsOf<T extends CommunicationBuffer>(buffers: readonly T[]): T[][] {
   const regions = Map.groupBy(buffers, (buffer) => buffer.region ?? buffer);
   return [...regions.values()].map((region) => region.toSorted((a, b) => tensorBytes(b) - tensorBytes(a)));
@@ -31,15 +31,15 @@ export function regionsOf<T extends CommunicationBuffer>(buffers: readonly T[]):
 
 /** A pure function of tensors that is compiled to one executable. Its calls refer to `values` by index. */
 export interface Computation {
-  /** The output of a kernel is converted to its declared type. */
+  /** The type of each tensor. A kernel's output is converted to the type that is declared here. */
   values: readonly TensorType[];
   parameters: readonly number[];
   /** In topological order. `origin` names the layer in error messages. `isFloat32` opts out of bfloat16. */
   calls: readonly (KernelCall & { origin?: string; isFloat32?: boolean })[];
-  /** Returned in new buffers. */
+  /** The values that are returned in new buffers. */
   results: readonly number[];
   /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */
   updates: readonly { parameter: number; value: number }[];
-  /** All ranks run it on the same inputs and must get the same bits, even if the job is not deterministic. */
+  /** Whether all ranks run it on the same inputs and must get the same bits, even if the job is not deterministic. */
   isReplicated?: boolean;
 }

@@ -5,7 +5,7 @@ import { formatBytes } from '../format.ts';
 import type { MemoryAccount } from './device-memory.ts';
 import { type DeviceAllReduce, type Diagnostics, type MemoryPool } from './engine.ts';
 
-/* What GPUs do between connecting and training. All ranks call these functions at the same time. */
+/* What GPUs do after they connect and before they train. All ranks call these functions at the same time. */
 
 /**
  * Runs each distinct collective of a plan once. NCCL allocates a connection's buffers when an algorithm first uses it,
@@ -27,8 +27,8 @@ export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly 
 }
 
 /**
- * Executables are loaded when they first run, and are all that the driver has yet to allocate.
- * @throws EngineError `outOfMemory` if it has less left than their allowance
+ * Checks that the GPU has room for the executables, which the driver allocates only when they first run.
+ * @throws EngineError `outOfMemory` if the free memory is less than the allowance for executables
  */
 export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, pool: MemoryPool): void {
   const freeBytes = pool.freeBytes();
@@ -38,14 +38,14 @@ export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, p
   throw new EngineError('outOfMemory', `${problem}; ${advice}`);
 }
 
-/** 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
+/** The measured sizes, 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
 /** Once an all-reduce takes this long, its latency is negligible, and larger sizes would only delay the start. */
 const longSeconds = 0.015;
 const rounds = 3;
-/** As in training, these follow each other without a pause. A first, untimed one synchronizes the ranks. */
+/** The timed all-reduces run back to back, as in training. An untimed one before them synchronizes the ranks. */
 const timedLaunches = 2;
-/** The cost model needs positive values even below the clock's resolution. */
+/** A lower bound on measured times. The cost model needs positive values even below the clock's resolution. */
 const minSeconds = 1e-7;
 
 /**

@@ -8,7 +8,7 @@ chainOps();
 // Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
-// Without a seed, `shuffle` uses the clock, so each rank would shard another order. Math.random is seeded in `data`.
+// Seed `shuffle` from Math.random, which is seeded in `data`. By default it uses the clock, so ranks would disagree.
 const shuffle = Reflect.get(data.Dataset.prototype, 'shuffle');
 data.Dataset.prototype.shuffle = function (bufferSize, seed, reshuffleEachIteration) {
   return shuffle.call(this, bufferSize, seed || String(Math.random()), reshuffleEachIteration);

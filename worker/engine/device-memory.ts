@@ -41,8 +41,8 @@ export interface MemoryAccount extends Allowances {
 const gib = 2 ** 30;
 
 /**
- * Rounds down what a driver reports. That varies by some MiB among GPUs of one model, but all ranks, restarts and
- * `hayate plan` must arrive at one budget.
+ * Rounds down the memory size that a driver reports. The reported size varies by some MiB among GPUs of one model, but
+ * all ranks, restarts and `hayate plan` must arrive at the same budget.
  */
 export function nominalBytesOf(reportedBytes: number): number {
   const unitBytes = reportedBytes < 16 * gib ? gib / 4 : gib;
@@ -60,7 +60,7 @@ const allowances = {
   communicator: { share: 0.03, maxBytes: 1.5 * gib },
 };
 
-/** They depend only on the job's spec and the model of its GPU, so that every rank and restart plans alike. */
+/** The allowances depend only on the job's spec and its GPU model, so that every rank and restart plans alike. */
 export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowances {
   const bytesOf = ({ share, maxBytes }: typeof allowances.context) => Math.ceil(Math.min(share * totalBytes, maxBytes));
   return {
@@ -70,7 +70,7 @@ export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowance
   };
 }
 
-/** A sharded step with two levels has a communicator for each, besides that of all ranks. */
+/** A sharded step with two levels has three communicators: all ranks, within a pod, and between pods. */
 function maxCommunicators({ worldSize, ranksPerPod }: Ranks): number {
   if (worldSize === 1) return 0;
   return ranksPerPod > 1 && worldSize > ranksPerPod ? 3 : 1;
@@ -78,7 +78,7 @@ function maxCommunicators({ worldSize, ranksPerPod }: Ranks): number {
 
 /**
  * The size of the largest pool that leaves the allowances free.
- * @param freeBytes as the driver reports them once the CUDA context exists. By default, the rank has the GPU to itself.
+ * @param freeBytes the driver's free memory once the CUDA context exists. By default, the rank has the GPU to itself.
  */
 export function capacityOf(gpu: GpuMemory, ranks: Ranks, freeBytes = Infinity): number {
   const { contextBytes, executablesBytes, communicatorsBytes } = allowancesOf(gpu, ranks);
@@ -93,7 +93,7 @@ export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
 
 /** XLA's autotuner puts each buffer between two red zones of 8 MiB. */
 const redZonesBytes = 16 * 2 ** 20;
-/** Assumed for the workspace. XLA drops a candidate whose workspace does not fit, after waiting 10 s for memory. */
+/** The assumed workspace of autotuning. XLA drops a candidate whose workspace does not fit, after waiting 10 s. */
 const autotuningWorkspaceBytes = gib;
 
 /** What XLA takes from the pool to autotune one matmul or convolution: its operands, and two copies of its result. */
@@ -102,13 +102,13 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
   return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
 }
 
-/** The most that a pool exceeds its plan by, unless one op needs more to be autotuned. */
+/** The most by which a pool may exceed the planned peak, unless autotuning an op needs more. */
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
- * The size of the pool for a plan. Half of the spare capacity stays outside, since the allowances may be too low just
- * as the plan may, and a small job leaves most of the GPU to other processes.
- * @param autotuningBytes of the plan's largest op. The pool holds nothing else while the plan compiles.
+ * The size of the pool for a plan. At most half of the spare capacity goes to the pool, since the allowances may be
+ * underestimated just as the plan may. A small job thus also leaves most of the GPU to other processes.
+ * @param autotuningBytes what autotuning the plan's largest op takes. The pool holds nothing else during compilation.
  */
 export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
   if (plannedBytes >= capacityBytes) return capacityBytes;
@@ -128,7 +128,7 @@ export function partsOf(account: MemoryAccount) {
     context: contextBytes,
     executables: executablesBytes,
     communicators: communicatorsBytes,
-    // XLA rounds a pool up.
+    // The difference can be negative, because XLA rounds a pool's size up.
     unused: Math.max(0, totalBytes - poolBytes - contextBytes - executablesBytes - communicatorsBytes),
   };
 }

@@ -45,8 +45,8 @@ export interface Engine extends Diagnostics {
   /** GPU-to-GPU all-reduce. If absent, gradients are reduced on the host. */
   readonly allReduce?: DeviceAllReduce | undefined;
   /**
-   * Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`, and only the
-   * storage `bf16` takes data in bfloat16.
+   * Copies row-major `data` into a new tensor. Only an engine with a {@link compiler} supports `storage`. `data` may be
+   * in bfloat16 only if `storage` is `bf16`.
    */
   upload(data: HostData | Floats, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
   /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
@@ -129,8 +129,8 @@ export interface MemoryPool {
   /** The GPU's memory that no process holds. */
   freeBytes(): number;
   /**
-   * Allocates the pool as one region, unless the process has one. If the engine is used first, its pool grows in
-   * regions of doubling size instead, which only suits work without a plan.
+   * Allocates the pool as one region, unless the process already has a pool. Call this before using the engine.
+   * Otherwise the pool grows in regions of doubling size, which suits only work without a plan.
    * @returns the size of the process's pool
    */
   reserve(bytes: number): number;
@@ -144,9 +144,9 @@ export interface DeviceMemory {
   limit: number;
   /** The largest single allocation. */
   largest: number;
-  /** What the pool has taken from the driver. */
+  /** The bytes that the pool has taken from the driver. */
   reserved: number;
-  /** What the driver has left, as of at most a second ago. */
+  /** The driver's free bytes, read at most a second ago. */
   free: number;
 }
 
@@ -186,7 +186,7 @@ export interface DeviceCollective {
   bucket: number;
   /** Undefined for an all-reduce. Otherwise the range consists of equal shards, one for each rank of `level`. */
   phase?: Phase | undefined;
-  /** Without {@link DevicePlace.ranksPerPod}, either level has all ranks. */
+  /** Whether the collective runs within or between pods. Without {@link DevicePlace.ranksPerPod}, all ranks join. */
   level?: Level | undefined;
   first: number;
   elements: number;
@@ -199,9 +199,9 @@ export interface DeviceCollective {
  * throws.
  */
 export interface DeviceAllReduce {
-  /** Must be the same on all ranks, for example 'NVIDIA H200'. */
+  /** The GPU model, for example 'NVIDIA H200'. It must be the same on all ranks. */
   readonly device: string;
-  /** Must be the same on all ranks, for example 'NCCL 2.32.3'. */
+  /** The library and its version, for example 'NCCL 2.32.3'. They must be the same on all ranks. */
   readonly library: string;
   /** Creates the NCCL unique id. Rank 0 calls this, and all ranks pass the result to {@link connect}. */
   getUniqueId(): Uint8Array;
@@ -217,8 +217,8 @@ export interface DeviceAllReduce {
   /**
    * Launches a collective in place on a buffer from {@link allocate}. It runs after previously enqueued compute and
    * after all earlier collectives of its level, and overlaps with later compute and with the other level. All ranks
-   * must launch the same collectives in the same order. A bucket may have several, and must not be used until {@link
-   * join}.
+   * must launch the same collectives in the same order. A bucket may have several collectives, and its memory must not
+   * be used until {@link join}.
    * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;

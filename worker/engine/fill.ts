@@ -16,13 +16,13 @@ interface QuantizedFill {
   elements: number;
 }
 
-/** Any thread computes the same values from it. */
+/** A serializable description of a tensor's values, from which any thread computes the same values. */
 export type Fill = number | SeededDistribution | QuantizedFill;
 
 /** The initial values of a tensor. */
 export type Initialization = Fill | (() => Float32Array);
 
-/** @param first the position of `target` in the flattened tensor, whose values do not depend on how it is split */
+/** Fills `target` with the flattened tensor from element `first` on. Values do not depend on how it is split. */
 export function initializeTensor(target: Float32Array, initialization: Initialization, first = 0): Float32Array {
   if (typeof initialization === 'function') target.set(initialization().subarray(first, first + target.length));
   else if (initialization === 0) clear(target);
@@ -55,7 +55,7 @@ function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, f
   }
 }
 
-/** Rejected samples are replaced from a sequential generator, so each block of this many values has its own. */
+/** Each block of this many values has its own generator for rejected samples, so blocks can be filled separately. */
 const normalBlock = 2 ** 14;
 
 function fillNormal(
@@ -114,7 +114,7 @@ function toNormal(samples: Float32Array, mean: number, stddev: number, limit: nu
   }
 }
 
-/** Returns NaN to reject the sample. */
+/** Handles a sample in the tail or at the edge of its strip. Returns NaN to reject the sample. */
 function atEdge(x: number, strip: number, random: () => number): number {
   if (strip === 0) return Math.sign(x) * tail(random);
   const bottom = heights[strip] as number;

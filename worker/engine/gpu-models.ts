@@ -2,14 +2,14 @@ import type { EngineSettings } from './engine.ts';
 
 /** The published figures of a kind of GPU. */
 export interface GpuModel {
-  /** As `hayate plan --gpu` takes it. */
+  /** The name that `hayate plan --gpu` takes. */
   name: string;
   computeCapability: number;
   multiprocessors: number;
-  /** What CUDA reports, rounded down. */
+  /** The memory size that CUDA reports, rounded down. */
   memoryBytes: number;
   memoryBytesPerSecond: number;
-  /** To the other GPUs of a node, in each direction: NVLink if it connects all of them, and otherwise PCIe. */
+  /** The bandwidth to the node's other GPUs in each direction: NVLink if it connects all of them, otherwise PCIe. */
   linkBytesPerSecond: number;
   /** The peak without sparsity, with float32 accumulation. */
   flopsPerSecond: Readonly<Record<EngineSettings['precision'], number>>;
@@ -19,7 +19,7 @@ type Row = [deviceName: RegExp, capability: number, multiprocessors: number, GiB
 type Bandwidths = [memoryGBps: number, linkGBps: number];
 type Teraflops = [float32: number, tf32: number, bfloat16: number];
 
-/** From NVIDIA's data sheets and architecture white papers. A variant comes before its family, which is the SXM one. */
+/** From NVIDIA's data sheets and white papers. The first match wins, so variants precede the plain (SXM) model. */
 const rows: Readonly<Record<string, Row>> = {
   l4: [/\bL4\b/, 8.9, 58, 22, 300, 32, 30.3, 60, 121],
   l40s: [/\bL40S\b/, 8.9, 142, 44, 864, 32, 91.6, 183, 362],
@@ -54,9 +54,7 @@ export const gpuModels: readonly GpuModel[] = Object.entries(rows).map(
 /** Stands in for a GPU whose model is unknown. */
 export const defaultGpu = gpuModels.find(({ name }) => name === 'h100')!;
 
-/**
- * Recognizes a device's name, for example 'NVIDIA H200'. A MIG instance has only part of its GPU, and matches nothing.
- */
+/** Looks up a device name such as 'NVIDIA H200'. A MIG instance matches nothing, as it has only part of a GPU. */
 export function gpuModelOf(deviceName: string): GpuModel | undefined {
   return deviceName.includes('MIG') ? undefined : gpuModels.find(({ name }) => rows[name]![0].test(deviceName));
 }

@@ -2,33 +2,33 @@ import type { KernelCall } from './kernel-call.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
- * How XLA's grouped matmul cuts its rows into blocks of a static size, each of which has rows of one group only. Larger
- * blocks copy fewer weights, and waste more rows.
+ * How XLA's grouped matmul cuts its rows into blocks of a static size. Each block has the rows of only one group.
+ * Larger blocks need fewer copies of weights, but waste more rows on padding.
  */
 
 const aligned = (size: number, rows: number) => Math.min(rows, 16 * Math.ceil(size / 16));
 
-/** Every group has a first block, which is multiplied with the weights in place. An extra block copies its matrix. */
+/** Each group's first block reads the weights in place. Each extra block needs a copy of its group's matrix. */
 export interface GpuBlocking {
   blockRows: number;
-  /** Enough for any routing, so no row is dropped. */
+  /** The number of extra blocks that suffices for any routing, so that no row is dropped. */
   maxExtraBlocks: number;
 }
 
 /** Copying a matrix takes at least as long as multiplying it with this many rows. */
 const minGpuBlockRows = 256;
 
-/** A GPU multiplies all blocks, which with half the mean size of a group are 1.5 times the rows. */
+/** A GPU multiplies all blocks, used or not. Blocks of half a mean group add up to 1.5 times the real rows. */
 export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
   const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
-  // A group's first block makes up for the padding of its last, so one group with all rows needs the most.
+  // The worst case is one group with all rows, since each further group brings a first block of its own.
   return { blockRows, maxExtraBlocks: Math.max(1, Math.floor((rows - 1) / blockRows)) };
 }
 
-/** A large block holds a group of a balanced routing, which is a little above or below the mean. */
+/** A large block is a little larger than the mean group, so that it holds a whole group of a balanced routing. */
 const cpuCapacityFactor = 1.0625;
 
-/** A CPU multiplies as many large blocks as a group fills, and small ones for the rest. */
+/** A CPU cuts each group into as many large blocks as it fills, and uses small blocks for the remaining rows. */
 export function cpuBlockRows(rows: number, numGroups: number): { large: number; small: number } {
   const large = aligned((cpuCapacityFactor * rows) / numGroups, rows);
   return { large, small: aligned(large / 4, rows) };
@@ -36,7 +36,7 @@ export function cpuBlockRows(rows: number, numGroups: number): { large: number; 
 
 /** A GroupedLinear or its GroupedLinearGrad. */
 export interface GroupedMatMul {
-  /** Tokens × k. */
+  /** The number of tokens times k, the groups per token. */
   rows: number;
   numGroups: number;
   /** The height and width of a group's matrix. */
@@ -46,7 +46,7 @@ export interface GroupedMatMul {
   isGradient: boolean;
 }
 
-/** Undefined for other kernels. */
+/** Describes a grouped matmul or its gradient. Returns undefined for other kernels. */
 export function groupedMatMulOf(
   { kernel, inputs, outputs }: KernelCall,
   shapeOf: (id: number) => readonly number[],
@@ -61,11 +61,11 @@ export function groupedMatMulOf(
 
 /** What the lowering of a grouped matmul computes and stores. */
 export interface BlockedWork {
-  /** On a CPU, those of a balanced routing. */
+  /** Multiply-accumulates, including padding. On a CPU, this assumes a balanced routing. */
   macs: number;
-  /** The elements of the copies of rows and matrices. On a CPU, those of one block of each size. */
+  /** The elements of all copies of rows and matrices. A CPU holds copies for only one block of each size. */
   temporaries: number;
-  /** The part of them that copies one operand. On a GPU, matmuls with that operand and the same groups share it. */
+  /** The temporaries that copy each operand. On a GPU, matmuls with the same operand and groups share them. */
   sharedCopies: { weights: number; x: number };
 }
 

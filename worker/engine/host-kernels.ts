@@ -35,7 +35,7 @@ interface Kernels {
   ) => void;
 }
 
-/** Node's type declarations lack it. */
+/** Node's type declarations lack `WebAssembly`. */
 declare const WebAssembly: {
   Module: new (bytes: Uint8Array) => object;
   Instance: new (module: object) => { exports: Kernels };
@@ -45,7 +45,7 @@ export const pageBytes = 65_536;
 const tileElements = 4096;
 let instance: Kernels | undefined;
 
-/** The kernels of this thread, with at least `bytes` of memory. Its contents and views last until the next call. */
+/** This thread's kernels, with at least `bytes` of memory. The next call may overwrite it and detach its views. */
 export function kernelsWith(bytes: number): Kernels {
   instance ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(hostKernelsWasm, 'base64'))).exports;
   const missingBytes = bytes - instance.memory.buffer.byteLength;
@@ -61,7 +61,7 @@ function conversionTiles() {
   return { kernels, floats, bits: new Uint16Array(floats.buffer, floats.byteLength, tileElements) };
 }
 
-/** Returns the start of `target`. */
+/** Converts bfloat16 bits to float32. Returns the part of `target` that was written. */
 export function widenBfloat16(
   halves: Uint16Array,
   target: Float32Array = new Float32Array(halves.length),
@@ -98,9 +98,9 @@ export function areFinite(values: Float32Array | Uint16Array): boolean {
 export type HalfType = 'bfloat16' | 'float16';
 
 /**
- * Rounds to nearest, ties to even, like PyTorch, and returns the bits in `halves`, which may start where `values` does.
- * @param seed rounds stochastically instead (Gupta et al., 2015): to either neighbour, with a probability that grows
- * with its closeness. The random number of `values[i]` is a hash of its bits and of `seed + i`.
+ * Rounds to the nearest value, ties to even, like PyTorch. Returns the bits in `halves`, which may overlay `values`.
+ * @param seed selects stochastic rounding (Gupta et al., 2015), in which the nearer neighbor is the more likely result.
+ * The random number for `values[i]` is a hash of its bits and of `seed + i`.
  */
 export function roundToHalves(
   values: Float32Array,

@@ -30,8 +30,8 @@ export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shap
 export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
 /**
- * The maxima and the codes of the elements from `first` up to `end` of a matrix. Each run of words is at `from` if
- * these elements are quantized alone, and at `to` in the whole matrix. `first` must be the start of a block.
+ * Locates the two runs of words, maxima and codes, for a matrix's elements from `first` up to `end`. A run starts at
+ * `from` if those elements are quantized alone, and at `to` in the whole matrix. `first` must be the start of a block.
  */
 export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
   const block = first / nf4BlockSize;
@@ -42,7 +42,7 @@ export function nf4Runs(elements: number, first: number, end: number): { from: n
   ];
 }
 
-/** They fit into one page of memory. */
+/** This many blocks fit into one page of WebAssembly memory. */
 const blocksPerCall = 128;
 
 /** The kernel, and views of its memory. `table` is copied to `tableAt`. */

@@ -47,7 +47,7 @@ export interface ScaledCodes {
 
 /** 64 KiB of float32, which stay in the cache until they are copied. */
 const tileElements = 2 ** 14;
-/** The kernels read and write whole vectors. */
+/** Spare bytes after each array, because the kernels read and write whole SIMD vectors. */
 const slackBytes = 16;
 
 /**

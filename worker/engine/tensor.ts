@@ -22,7 +22,7 @@ export function elementsOf(shape: readonly number[]): number {
   return shape.reduce((product, size) => product * size, 1);
 }
 
-/** Takes a string so that it also accepts TensorFlow.js dtypes. */
+/** The size of a tensor. `dtype` is a string so that TensorFlow.js dtypes are accepted too. */
 export function bytesOf({ shape, dtype }: { shape: readonly number[]; dtype: string }): number {
   return elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
 }

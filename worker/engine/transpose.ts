@@ -6,7 +6,7 @@ const side = 512;
 /** The distance between the rows of a tile. A power of two would put a whole column into one set of the cache. */
 const pitch = side + 32;
 
-/** With a `window`, reverses all axes of `[rows, inputs, window]`. */
+/** Transposes a matrix with `rows` rows. With a `window`, it reverses all axes of `[rows, inputs, window]`. */
 export function transposeMatrix<T extends Floats>(
   values: T,
   rows: number,

@@ -191,7 +191,7 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0
 
 /**
  * Gives a layer its own segment if it has over twice a segment's share of the trained weights, like a dense layer of
- * AlexNet. Such a layer computes little, so its large all-reduce can start without waiting for other layers.
+ * AlexNet. The layer computes little, so in its own segment it starts its all-reduce early and keeps the link busy.
  */
 function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
   const trained = graph.variables.filter(({ kind }) => kind === 'trained');

@@ -18,7 +18,7 @@ export interface Recorder {
   read(dataId: tf.DataId): HostData;
 }
 
-/** Kernels that only allocate their outputs. Attention has no WASM kernel, and SplitV's loops even in a dry run. */
+/** Kernels that only allocate their outputs. WASM has no attention kernel, and its SplitV loops even in a dry run. */
 const shapeKernels: Kernels = {
   Attention: (device, { q }: Inputs<'q'>) => {
     const [batchSize, queries, heads] = q.shape as [number, number, number];
@@ -123,8 +123,8 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
 }
 
 /**
- * Runs `body` on one of {@link shapeBackends}. setBackend returns a promise, but is synchronous for these. Do not use
- * it for wasm: TensorFlow.js would rebind the wasm kernels without the wrappers from tfjs/wasm.ts.
+ * Runs `body` on one of the {@link shapeBackends}, for which setBackend is synchronous despite its promise. Do not use
+ * this function for wasm: TensorFlow.js would rebind the wasm kernels without the wrappers from tfjs/wasm.ts.
  */
 export function onBackend<T>(name: 'hayate-capture' | 'hayate-stock', body: () => T): T {
   void tf.setBackend(name);

@@ -11,7 +11,7 @@ export interface MissingComponents {
   addon: boolean;
 }
 
-/** What Node 24 and the prebuilt addon need. All wheels are manylinux_2_27 or older. */
+/** The oldest glibc that Node 24 and the prebuilt addon run on. All wheels are manylinux_2_27 or older. */
 export const oldestGlibc = [2, 28] as const;
 
 /** Detects the prerequisites for installing into the given cache directory, which need not exist yet. */

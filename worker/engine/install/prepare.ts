@@ -8,7 +8,7 @@ import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** After its C++ sources change, a clone has the plugin but no addon, which would silently slow down local jobs. */
+/** Warns if a clone's C++ sources have changed since its addon was built, which would silently slow local jobs. */
 export function upgradeWarnings(env: NodeJS.ProcessEnv): string[] {
   const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
   if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];

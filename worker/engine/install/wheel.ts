@@ -119,7 +119,7 @@ export function directoryOf(root: string, { name, wheels }: WheelSet): string {
   return path.join(root, `${name}-${createHash('sha256').update(contents).digest('hex').slice(0, 16)}`);
 }
 
-/** Excludes wheels that an interrupted installation has unpacked. */
+/** The wheels that the set still lacks. Wheels that an interrupted installation has unpacked are not missing. */
 export function missingWheels(root: string, set: WheelSet): PartialWheel[] {
   const directory = directoryOf(root, set);
   if (existsSync(directory)) return [];

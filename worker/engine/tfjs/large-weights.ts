@@ -9,7 +9,7 @@ import { elementsOf } from '../tensor.ts';
 import { transposeMatrix } from '../transpose.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
-/** Smaller weights keep the values that TensorFlow.js samples. */
+/** Weights of at least this size use the faster sampler. Smaller weights keep the values of TensorFlow.js. */
 const minElements = 2 ** 17;
 
 /** The data of a `deferred` weight is an empty placeholder. See {@link initializationOf}. */
@@ -23,9 +23,9 @@ export function initializationOf(data: Float32Array): Initialization {
 }
 
 /**
- * A placeholder for the NF4 form of the matrix that has this data. The elements of a fill are independent and equally
- * distributed, so they are sampled in the order of NF4 instead of being transposed. A rank then samples only the blocks
- * of its shard.
+ * A placeholder for the NF4 form of the matrix that has this data. Random elements are independent and identically
+ * distributed, so they are sampled directly in NF4's order instead of being transposed. A rank then samples only the
+ * blocks of its shard.
  */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();
@@ -40,8 +40,8 @@ export function quantizedWeight(data: Float32Array, shape: readonly number[]): F
 }
 
 /**
- * Runs `build` with a faster sampler for large weights: TensorFlow.js takes a minute for 100 million. Distributions are
- * unchanged, and seeds come from Math.random. Initializers with their own seed keep their values.
+ * Runs `build` with a faster sampler for large weights, since TensorFlow.js takes a minute for 100 million values.
+ * Distributions are unchanged, and seeds come from Math.random. Initializers with their own seed keep their values.
  */
 export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promise<T>): Promise<T> {
   type AddWeight = (name: string, shape: number[], dtype?: string, initializer?: object, ...rest: unknown[]) => unknown;
@@ -63,7 +63,7 @@ export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promi
   return await build();
 }
 
-/** The tensor is materialized if the program reads it while it builds the model, for example to rescale it. */
+/** A tensor without data. It is filled only if the program reads it while building the model, say to rescale it. */
 function deferredTensor(
   cpu: MathBackendCPU,
   shape: number[],
@@ -81,7 +81,7 @@ function deferredTensor(
   return deferred;
 }
 
-/** Undefined for a custom initializer, which may have side effects and must run immediately. */
+/** Describes an initializer's values. Returns undefined for a custom one, which may have side effects. */
 function describeInitializer(initializer: Initializer, shape: number[]): Initialization | undefined {
   const kind = (initializer as Partial<Initializer>).getClassName?.();
   if (kind === 'Zeros' || kind === 'Ones') return kind === 'Zeros' ? 0 : 1;

@@ -2,9 +2,7 @@ import * as core from '@tensorflow/tfjs-core';
 
 type TensorOrLike = core.Tensor | core.TensorLike;
 
-/**
- * Ignores the op's seed, with which TensorFlow.js would reuse one mask in every step. The job's seed applies instead.
- */
+/** Uses the job's seed instead of the op's, with which TensorFlow.js would reuse one mask in every step. */
 const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
 
 /** Differentiable, unlike the stock op. The gradient is 0 for elements with b = 0. */
@@ -14,7 +12,7 @@ function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);
 }
 
-/** With numeric padding, the stock op also pads the dummy height axis. */
+/** Pads explicitly, because with numeric padding the stock op also pads the dummy height axis. */
 const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
   if (typeof pad !== 'number') return core.conv1d(x, filter, stride, pad, ...others);
   const given: core.Tensor = x instanceof core.Tensor ? x : core.tensor(x);

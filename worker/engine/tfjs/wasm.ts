@@ -99,7 +99,7 @@ export class WasmDevice extends Device {
   }
 }
 
-/** The output of a kernel that would loop over all rows in JavaScript, even in a dry run. */
+/** The output type of a Slice or Concat. A dry run skips these kernels, which loop over all rows in JavaScript. */
 function copyOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
   if (name === 'Slice') {
     const x = inputs['x'] as TensorInfo;

@@ -10,8 +10,8 @@ import { attempt } from './pjrt/errors.ts';
 const pollMs = 10;
 
 /**
- * Compiles for a GPU that this machine need not have, to learn the scratch memory. Without the GPU, XLA neither
- * autotunes nor asks cuDNN whether it supports an attention.
+ * Compiles for a GPU that this machine need not have, to find out how much scratch memory each computation needs.
+ * Without the GPU, XLA neither autotunes nor asks cuDNN whether it supports an attention.
  */
 export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> {
   readonly settings: EngineSettings;
@@ -50,7 +50,7 @@ export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeC
 
   unload(): void {}
 
-  /** Of a computation that {@link compile} has seen. */
+  /** The scratch memory of a computation that was passed to {@link compile}. */
   scratchBytes(computation: Computation): number {
     return this.#scratchBytes.get(this.#keys.get(computation)!)!;
   }
@@ -83,7 +83,7 @@ function targetConfig(gpu: GpuModel): string {
     clock_rate_ghz: gpu.flopsPerSecond.float32 / (2e9 * fp32CoresPerSm * gpu.multiprocessors),
     device_memory_size: gpu.memoryBytes,
     memory_bandwidth: gpu.memoryBytesPerSecond,
-    // That of an A100, the smallest. It only weighs fusions against each other.
+    // The A100's size serves for all GPUs, since XLA only uses it to weigh fusions against each other.
     l2_cache_size: 40 * 2 ** 20,
     threads_per_warp: 32,
     threads_per_block_limit: 1024,

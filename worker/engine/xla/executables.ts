@@ -7,7 +7,7 @@ import { type CompileOptions, type EngineSettings, type ExecutableStore } from '
 import { lowerComputation } from './lowering/lower.ts';
 import type { Executable, PjrtClient, XlaOptions } from './pjrt/client.ts';
 
-/** Each compilation needs host memory, and GPU memory for autotuning. */
+/** Concurrency is limited because each compilation needs host memory, and GPU memory for autotuning. */
 export const compilationConcurrency = Math.min(8, availableParallelism());
 
 const maxRefusalLength = 300;
@@ -21,7 +21,7 @@ export class Executables {
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
   /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
-  /** By the key of a module that cuDNN refused: the notes of the one that replaces it. */
+  /** The notes of each fallback module, by the key of the module that cuDNN refused. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
 
   /** @param concurrency the maximum number of simultaneous compilations */
@@ -61,8 +61,8 @@ export class Executables {
     };
     await Promise.all(Array.from({ length: this.#concurrency }, work));
     for (const module of crowdedOut) await add(module);
-    // On a GPU, each segment gets its own instance. A shared one would update its CUDA graphs for other addresses in
-    // every call.
+    // On a GPU, each segment gets its own copy of the executable. A shared executable would have to update its CUDA
+    // graphs with other addresses in every call.
     const used = new Set<string>();
     for (const { computation, key } of modules) {
       if (this.#byComputation.has(computation)) continue;
@@ -91,7 +91,7 @@ export class Executables {
     }
   }
 
-  /** Compiles on the calling thread if {@link compile} has not seen the computation. */
+  /** The executable of a computation. It is compiled on this thread if {@link compile} has not seen it. */
   of(computation: Computation): Executable {
     const known = this.#byComputation.get(computation);
     if (known !== undefined) return known.executable;
@@ -123,8 +123,8 @@ export class Executables {
   }
 
   /**
-   * cuDNN's errors have no code of their own, so any failure of a module that calls it counts as a refusal. If the
-   * cause is another, the module that this returns fails too.
+   * Lowers a failed module again without cuDNN's attention. cuDNN's errors have no code of their own, so any failure of
+   * a module that calls cuDNN counts as a refusal. If the cause is something else, the new module fails too.
    * @throws `error` if it cannot be a refusal
    */
   #withPlainAttention({ computation, key, text }: Module, error: unknown): Module {
@@ -184,8 +184,8 @@ export function lowerModule(
 }
 
 /**
- * With XNNPACK, a large matmul keeps using the first values of a weight that is updated in place, so training silently
- * computes its loss and gradients from stale weights.
+ * XNNPACK is disabled because its large matmuls keep using the first values of a weight that is updated in place.
+ * Training would silently compute its loss and gradients from stale weights.
  */
 const cpuOptions: XlaOptions = { xla_cpu_use_xnnpack: false };
 
@@ -221,7 +221,7 @@ function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions 
 const minRecurrentIterations = 32;
 
 /**
- * A recurrent network is bound by the latency of small kernels. Triton's matmuls have less, and independent kernels can
- * overlap. For other models, overlapping gains little and costs memory.
+ * A recurrent network is limited by the latency of small kernels. Triton's matmuls have lower latency, and independent
+ * kernels are allowed to overlap. For other models, overlapping gains little and costs memory.
  */
 const recurrentOptions = { xla_gpu_enable_triton_gemm: true, xla_gpu_command_buffer_scheduling_mode: 'CONCURRENT' };

@@ -1,12 +1,12 @@
 import { tensorBytes } from '../computation.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 
-/** The id of a buffer whose region holds another one. */
+/** The id of a buffer that currently has no memory, for example because another buffer occupies its region. */
 export const evicted: BufferId = -1;
 
 /**
- * Lets communication buffers share memory on the CPU plugin. Its executions have no stream that would order accesses to
- * overlapping views, so only the buffer that was used last exists.
+ * Lets communication buffers share memory on the CPU plugin, by keeping only the last used buffer of each region.
+ * Overlapping views would be unsafe, because the plugin has no stream to order their accesses.
  */
 export class HostRegions {
   readonly #client: PjrtClient;
@@ -16,12 +16,12 @@ export class HostRegions {
     this.#client = client;
   }
 
-  /** All of the buffers must be {@link evicted}. */
+  /** Registers buffers that share one region. All of them must be {@link evicted}. */
   add(region: readonly DeviceBuffer[]): void {
     for (const buffer of region) this.#regions.set(buffer, region);
   }
 
-  /** Call before a buffer is written. Contents that its region has lost read as NaN. */
+  /** Gives the region to `buffer`, before the buffer is written. An evicted buffer comes back filled with NaN. */
   occupy(buffer: DeviceBuffer): void {
     if (buffer.id !== evicted) return;
     for (const other of this.#regions.get(buffer)!) {

@@ -15,9 +15,9 @@ export interface XlaAddon {
   /** Checks compatibility without opening a device. Returns the minor version of the plugin's PJRT API. */
   loadPlugin(file: string, isGpu: boolean): number;
   /**
-   * The first call of a process decides on XLA's pool.
+   * Opens a client. The first call in a process determines the size of XLA's pool.
    * @param memoryFraction the pool's share of the GPU's memory, or 0 for the CPU
-   * @param isFixed whether the pool takes all of that at once
+   * @param isFixed whether the pool takes its whole share at once
    */
   open(plugin: string, memoryFraction: number, isFixed: boolean): NativeClient;
   /**
@@ -27,12 +27,12 @@ export interface XlaAddon {
   compileDeviceless(plugin: string, targetConfig: string, text: string, options: Uint8Array): () => number | undefined;
   /** The newest CUDA version that the driver supports, for example 13000 for 13.0. */
   driverVersion(): number;
-  /** Initializes CUDA. */
+  /** Counts the visible GPUs. This initializes CUDA. */
   gpuCount(): number;
   gpuProperties(): GpuProperties;
-  /** Creates the CUDA context. */
+  /** The GPU memory that no process holds. This creates the CUDA context. */
   gpuFreeBytes(): number;
-  /** These need no GPU. Their first argument is the library's file. */
+  /** The two NCCL functions need no GPU. Their argument is the file of the NCCL library. */
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;

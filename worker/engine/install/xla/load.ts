@@ -18,13 +18,13 @@ export interface LoadedPlugin {
 const gpuFlags = [
   // Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200.
   '--xla_gpu_enable_command_buffer=+CONVOLUTION',
-  // A fixed pool stays a plain best-fit allocator. Partitioning serves XLA's own collectives, and fragments it more.
+  // Keeps a fixed pool a plain best-fit allocator. Partitioning only helps XLA's own collectives, and adds fragments.
   '--xla_gpu_enable_allocator_spatial_partitioning=false',
 ];
 
 /** Prepends the defaults to XLA_FLAGS, so that the user's flags override them. */
 export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
-  // The environment may have inherited the defaults from a GPU process, and they abort the CPU plugin.
+  // Remove GPU defaults that the environment may have inherited from a GPU process, since they abort the CPU plugin.
   const flags = userFlags
     .split(' ')
     .filter((flag) => !gpuFlags.includes(flag))
@@ -59,7 +59,7 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {
     const cuda = cudaFiles(file, env);
-    // NVRTC has no RPATH to find its builtins with, and cuDNN's fused attention fails without them.
+    // Preload NVRTC's builtins. NVRTC has no RPATH to find them, and cuDNN's fused attention fails without them.
     if (device === 'gpu') for (const library of cuda.nvrtcBuiltins) addon.loadLibrary(library);
     return { addon, file, flags, cuda, version: `0.${addon.loadPlugin(file, device === 'gpu')}` };
   } catch (cause) {
@@ -73,7 +73,7 @@ export function reportCrashes(terminationLog: string, rank: number, env: NodeJS.
   try {
     loadXlaAddon(xlaPaths(env, 'cpu').addon, '').reportCrashes(terminationLog, rank);
   } catch (error) {
-    // The XLA engine reports this itself, and the others run without the addon.
+    // A missing addon is no error here: the XLA engine reports it, and the other engines do not need the addon.
     if (!(error instanceof EngineError)) throw error;
   }
 }

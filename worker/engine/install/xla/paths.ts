@@ -7,7 +7,7 @@ import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
 
 export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../xla/addon');
 
-/** Where the npm package and the images have the addon that the release has built. A clone has no such directory. */
+/** The directory of the prebuilt addon in the npm package and the images. A clone has no such directory. */
 export const prebuiltDirectory = path.resolve(import.meta.dirname, '../../xla/prebuilt');
 
 export const xlaCompilerFlags: readonly string[] = [

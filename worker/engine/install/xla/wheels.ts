@@ -127,7 +127,7 @@ const cudaWheels: readonly PartialWheel[] = [
   },
 ];
 
-/** What the addon is compiled against. Only a clone of the repository needs them. */
+/** The headers that the addon is compiled against. Only a clone of the repository needs them. */
 export const headerWheels: WheelSet = { name: 'xla-headers', wheels: [pjrtHeader, ffiHeader] };
 
 export const pluginWheels: Readonly<Record<'cpu' | 'gpu', WheelSet>> = {

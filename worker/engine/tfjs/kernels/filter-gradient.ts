@@ -9,7 +9,7 @@ import { copyRow, transpose } from './permute.ts';
 /** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** The batch is split to keep temporaries under `bytes`, but groups smaller than `images` would be too slow. */
+/** The batch is split into groups whose temporaries fit in `bytes`. For speed, a group has at least `images`. */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**

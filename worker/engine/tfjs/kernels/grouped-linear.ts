@@ -63,9 +63,9 @@ function groupedLinearGrad(
   return gradient;
 }
 
-/** The assignments of each group that has any. A dry run gets one empty block, since all blocks allocate the same. */
+/** Cuts each group's assignments into blocks. A dry run gets one empty block, since all blocks allocate the same. */
 function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
-  // Half the mean size of a group wastes a quarter of the rows on average.
+  // With blocks of half the mean group size, padding adds a quarter of the rows on average.
   const blockRows = Math.ceil(elementsOf(groups.shape) / numGroups / 2);
   const blocksByGroup = new Map<number, number[][]>();
   if (!device.computes) return { blockRows, blocksByGroup: blocksByGroup.set(0, [[]]) };
@@ -78,7 +78,7 @@ function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
   return { blockRows, blocksByGroup };
 }
 
-/** A matrix has one row for all assignments of a token. */
+/** The row of a tensor that belongs to an assignment. In a 2D tensor, all assignments of a token share one row. */
 function rowOf({ shape }: TensorInfo, groups: TensorInfo, assignment: number): number {
   return shape.length === 2 ? Math.floor(assignment / groups.shape[1]!) : assignment;
 }

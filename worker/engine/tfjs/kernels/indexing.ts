@@ -4,7 +4,7 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 import type { WasmDevice } from '../wasm.ts';
 import { copyRow } from './permute.ts';
 
-/** The stock kernel reads the wrong slices if batchDims > 0. */
+/** Replaces the stock gather, which reads the wrong slices if batchDims > 0. */
 function gather(device: Device, { x, indices }: Inputs<'x' | 'indices'>, attrs: { axis: number; batchDims: number }) {
   const [axis = 0] = util.parseAxisParam(attrs.axis, x.shape);
   const shapes = backend_util.segment_util.collectGatherOpShapeInfo(x, indices, axis, attrs.batchDims);

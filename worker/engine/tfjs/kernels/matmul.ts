@@ -53,7 +53,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   return out;
 }
 
-/** The matrix of an operand that is broadcast to the row-major `position` in `batchShape`. */
+/** The index of the operand's matrix that broadcasting puts at the row-major `position` in `batchShape`. */
 function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
   let index = 0;
   let stride = 1;

@@ -5,8 +5,8 @@ import { poolWindow, type Window } from '../../window.ts';
 import type { Device, Inputs } from '../device.ts';
 
 /**
- * Calls `visit` for each window, with the offsets of channel 0: that of the window's result, and those of its pixels
- * in the image, without padding.
+ * Calls `visit` for each window with the offset of the window's result, and the offsets of its pixels in the image. All
+ * offsets are for channel 0, and padding is left out.
  */
 function eachWindow(w: Window, visit: (resultAt: number, pixels: readonly number[]) => void): void {
   let resultAt = 0;

@@ -4,7 +4,7 @@ import type { Inputs, Kernels } from '../device.ts';
 import type { WasmDevice } from '../wasm.ts';
 import { copyRow } from './permute.ts';
 
-/** These share the buffer of their input, which the stock kernels may copy. */
+/** Kernels whose output shares the buffer of their input. The stock kernels may copy the input instead. */
 export const aliases = {
   Cast: (device, { x }: Inputs<'x'>, attrs: { dtype: DType }) =>
     x.dtype === attrs.dtype ? device.alias(x) : device.runStock('Cast', { x }, attrs),

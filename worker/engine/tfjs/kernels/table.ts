@@ -12,7 +12,7 @@ import { avgPoolGrad, maxPoolGrad } from './pooling.ts';
 import { aliases, tile } from './shape.ts';
 import { crossEntropies } from './softmax-cross-entropy.ts';
 
-/** Fused kernels that TensorFlow.js lacks, which save activations and work, and one that all its backends get wrong. */
+/** Kernels for all backends: fused ones that save memory and work, and AvgPoolGrad, which TensorFlow.js gets wrong. */
 const common: Kernels = {
   ...batchNorms,
   ...crossEntropies,
@@ -22,7 +22,7 @@ const common: Kernels = {
   ReluGrad: reluGrad,
 };
 
-/** By device: those, and the kernels that are missing, wrong or very slow in its backend. */
+/** By device: the common kernels, and replacements for kernels that are missing, wrong or very slow in its backend. */
 export const customKernels: Readonly<Record<Device['name'], Kernels<never>>> = {
   cpu: common,
   node: { ...common, ...aliases },

@@ -10,11 +10,11 @@ export interface AttentionCall {
   v: tf.Tensor4D;
   /** Boolean `[batchSize, keys]`, false for padding. */
   mask: tf.Tensor | undefined;
-  /** Int32 `[batchSize, queries]`. A causal query attends to only this many keys before its own. */
+  /** Int32 `[batchSize, queries]`: each query's position in its document. It sees no key before that document. */
   positions?: tf.Tensor;
-  /** A bound on how often `positions` is 0 in a sample. */
+  /** The most documents in a sample, that is, how often `positions` may be 0. */
   maxDocuments?: number | undefined;
-  /** `[heads]`. Each is one more score in the softmax of its head, unscaled and without a value. */
+  /** `[heads]`. A head's attention sink is one more score in its softmax. It is not scaled and has no value. */
   sinks?: tf.Tensor | undefined;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
@@ -66,7 +66,7 @@ export function cachedAttention(
   return plainAttention({ ...operands, ...visibility, sinks, scale, dropout: 0, layerName }, past);
 }
 
-/** @param past the keys before that of the first query */
+/** @param past the number of cached keys before the first query */
 function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   const { q, k, v, mask, sinks, scale, dropout } = call;
   const [batchSize, queries, heads, headDim] = q.shape;
@@ -100,7 +100,7 @@ function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall, p
   const earlier = tf.cast(tf.greaterEqual(tf.reshape(floats(queryIndices), [-1, 1]), floats(keyIndices)), 'float32');
   const visible = unpadded ? tf.mul(unpadded, earlier) : earlier;
   if (positions === undefined && window === undefined) return visible;
-  // Integers, since mixed precision would round large floats.
+  // Compare indices as integers, since mixed precision would round large floats.
   const keys = tf.tensor1d(keyIndices, 'int32');
   const queries = past === 0 ? keys : tf.tensor1d(queryIndices, 'int32');
   const within = (distances: tf.Tensor) => {

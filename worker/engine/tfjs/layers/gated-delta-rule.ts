@@ -5,13 +5,13 @@ import { Chunks, causalConvolution, squareMask, zeroForPadding } from './recurre
 import { silu } from './swi-glu.ts';
 
 export interface GatedDeltaRuleOptions extends LayerOptions {
-  /** Heads of the queries and keys. It must divide the number of value heads. */
+  /** The number of query and key heads. It must divide the number of value heads. */
   numKeyHeads: number;
   /** Features of each query and key head. */
   keyHeadDim: number;
   /** Tokens that the causal convolution reads. Default: 4. */
   kernelSize?: number;
-  /** For the convolution. Default: `tf.initializers.glorotUniform({})`. */
+  /** Initializes the convolution. Default: `tf.initializers.glorotUniform({})`. */
   kernelInitializer?: Initializer;
 }
 

@@ -2,7 +2,7 @@ import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { CausalAttention } from './causal-attention.ts';
 
-/** Assembles the heads of latent attention, so that they can take the fused kernel and the cache of any other. */
+/** Assembles latent attention into ordinary heads, so that it can use the same fused kernel and decoding cache. */
 export class LatentAttention extends CausalAttention {
   static override readonly className = 'LatentAttention';
 
@@ -27,11 +27,11 @@ export class LatentAttention extends CausalAttention {
     const [forOwnKeys, forSharedKey] = tf.split(q, [ownKeyDim, sharedKey.shape[2]], 3);
     const [ownKeys, values] = tf.split(kv, [ownKeyDim, valueDim], 3);
     const sharedKeys = tf.tile(tf.expandDims(sharedKey, 2), [1, 1, heads, 1]);
-    // Rotary embeddings turn the first features. Scores do not change if queries and keys are reordered alike.
+    // The shared key goes first, where rotary embeddings apply. Reordering queries and keys alike changes no score.
     const queries = tf.concat([forSharedKey!, forOwnKeys!], 3);
     const keys = tf.concat([sharedKeys, ownKeys!], 3);
 
-    // The fused kernel has one size for all three. Zeros change no score, and give outputs that are cut off.
+    // The fused kernel needs one head size for q, k and v. Zero padding changes no score, and its outputs are cut off.
     const headDim = Math.max(queryDim, valueDim);
     const padded = (x: tf.Tensor) => {
       const paddings = x.shape.map((size, axis): [number, number] => [0, axis === 3 ? headDim - size : 0]);

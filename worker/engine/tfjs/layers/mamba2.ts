@@ -21,7 +21,7 @@ export interface Mamba2Options extends LayerOptions {
   minTimeStep?: number;
   /** The largest time step. Default: no limit. */
   maxTimeStep?: number | undefined;
-  /** For the convolution. Default: `tf.initializers.glorotUniform({})`. */
+  /** Initializes the convolution. Default: `tf.initializers.glorotUniform({})`. */
   kernelInitializer?: Initializer;
 }
 
@@ -42,7 +42,7 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
     const { channels } = this.sizes;
     this.kernel = this.createWeight('conv_kernel', [kernelSize, 1, channels], kernelInitializer);
     if (useBias) this.bias = this.createWeight('conv_bias', [channels]);
-    // These are the ranges of the paper's code. For such small time steps, softplus is nearly the exponential.
+    // The initial ranges follow the paper's code. For such small time steps, softplus is nearly the exponential.
     this.logRate = this.createWeight('a_log', [numHeads], logUniform(1, 16));
     this.stepBias = this.createWeight('dt_bias', [numHeads], logUniform(0.001, 0.1));
     this.skip = this.createWeight('d', [numHeads], initializers.ones());
@@ -95,8 +95,8 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
 type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
 
 /**
- * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). x and y
- * have the axis of the heads, and B and C that of the groups.
+ * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). The
+ * second axis counts heads in x and y, and groups in B and C.
  */
 function selectiveScan(chunks: Chunks, [x, b, c]: Three): tf.Tensor {
   const [batch, groups, size, stateSize] = b.shape as [number, number, number, number];

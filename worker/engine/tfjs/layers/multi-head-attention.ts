@@ -27,12 +27,12 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
   packed?: boolean;
   /**
    * With `packed`, the most documents in a sample. It lets Hopper and newer GPUs skip the scores between documents. On
-   * those, a batch with more than `batchSize` times as many gives NaN. Default: no limit.
+   * those GPUs, a batch with more than `batchSize` × `maxDocuments` documents gives NaN. Default: no limit.
    */
   maxDocuments?: number | undefined;
   /** A token attends to at most this many tokens, including itself. Needs `causal` and no context. Default: all. */
   slidingWindow?: number | undefined;
-  /** The factor of the scores. Default: 1 / √`headDim`. */
+  /** Multiplies the attention scores. Default: 1 / √`headDim`. */
   scale?: number;
   /** `rmsNormalization` of each query and key head before the rotary embeddings, as in Qwen3. Default: none. */
   qkNorm?: { epsilon?: number; zeroCentered?: boolean } | undefined;
@@ -55,13 +55,13 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
   useSinks?: boolean;
   /** Whether the projections have biases. Default: true. */
   useBias?: boolean;
-  /** For the output projection. Default: `useBias`. */
+  /** Whether the output projection has a bias. Default: `useBias`. */
   useOutputBias?: boolean;
   /** Dropout rate of the attention weights. It rules out the fused kernel. Default: 0. */
   dropout?: number;
   /** Default: `tf.initializers.glorotUniform({})`. */
   kernelInitializer?: Initializer;
-  /** For the output projection. Default: `kernelInitializer`. */
+  /** Initializes the output projection. Default: `kernelInitializer`. */
   outputInitializer?: Initializer;
   /** Freezes the projections, and adds a LoRA adapter to each of `targets`. Default: none. */
   lora?: LoraOptions & { targets: readonly LoraTarget[] };

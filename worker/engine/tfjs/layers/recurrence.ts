@@ -24,18 +24,18 @@ export function causalConvolution(x: tf.Tensor, kernel: tf.Tensor, positions: tf
   return tf.addN(terms);
 }
 
-/** While a model decodes, sets `[batchSize, length, heads]` to 0 for padding, which must leave the state as it is. */
+/** During decoding, zeroes the padding of `[batchSize, length, heads]`, so that it leaves the state unchanged. */
 export function zeroForPadding(x: tf.Tensor): tf.Tensor {
   const cache = decodingCache();
   return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
 }
 
-/** As in flash-linear-attention. Memory grows with the chunk's length and with the number of chunks. */
+/** The chunk length of flash-linear-attention. Memory grows with both the length and the number of chunks. */
 const maxChunkLength = 64;
 
 /**
- * Sequences in chunks, whose tokens are combined by matmuls into one update of the state. The tensors of the chunks are
- * `[count × batchSize, heads, size, features]`. Nothing is left of a write or a state once another document begins.
+ * Cuts sequences into chunks, and combines each chunk's tokens into one update of the state with matmuls. Chunked
+ * tensors are `[count × batchSize, heads, size, features]`. The state is reset wherever a new document begins.
  */
 export class Chunks {
   /** The share of one token's write (a column) that is left at another token (a row). It has `size` features. */
@@ -60,7 +60,7 @@ export class Chunks {
     const { visible, continues } = chunkMasks(size, positions && this.split(tf.expandDims(positions, 2)));
 
     const total = tf.cumsum(this.split(logDecay), 2);
-    // The mask comes before the exponential too, which would overflow above the diagonal.
+    // Mask before the exponential as well as after it, because it would overflow above the diagonal.
     this.decay = tf.mul(tf.exp(tf.mul(tf.sub(total, tf.reshape(total, [-1, heads, 1, size])), visible)), visible);
     this.fromStart = continues ? tf.mul(tf.exp(total), continues) : tf.exp(total);
     this.toEnd = tf.reshape(lastRow(this.decay), total.shape);
@@ -163,7 +163,7 @@ function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
   return count % 2 === 0 ? states : tf.slice(states, 0, count);
 }
 
-/** The updates at even and at odd indices. If one is left over, its neighbor is 0. */
+/** Splits the updates into those at even and at odd indices. An odd count is padded with an update of zeros. */
 function pairsOf(updates: Update): [Update, Update] {
   const halvesOf = (x: tf.Tensor) => {
     const even = x.shape[0] % 2 === 0 ? x : tf.concat([x, tf.zeros(x.shape.with(0, 1))]);

@@ -44,7 +44,7 @@ class SquaredRelu extends serialization.Serializable {
 
   apply(x: Tensor): Tensor {
     const positive = relu(x);
-    // Mixed precision would store the result of `square` in float32.
+    // Use `mul`, because mixed precision would store the result of `square` in float32.
     return mul(positive, positive);
   }
 

@@ -2,9 +2,9 @@ import * as tf from '@tensorflow/tfjs-core';
 import { immutableData } from '../../tensor.ts';
 
 /**
- * Hugging Face's `rope_theta`, or for scaled variants such as Llama 3's, its `inv_freq`: `headDim / 2` frequencies in
- * radians per position. With fewer, the last features are not rotated. `scale` multiplies those that are.
- * `interleaved` pairs adjacent features, as in GLM-4, instead of the two halves.
+ * `theta` is Hugging Face's `rope_theta`. Scaled variants such as Llama 3's give `frequencies` instead: its `inv_freq`,
+ * in radians per position. With fewer than `headDim / 2` frequencies, the last features are not rotated. `scale`
+ * multiplies the rotated features. `interleaved` pairs adjacent features, as in GLM-4, instead of the two halves.
  */
 export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
   interleaved?: boolean;
@@ -31,7 +31,7 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   );
 }
 
-/** The first feature of each pair, the second, and any features that are not rotated. */
+/** Splits `x` into the first features of all pairs, their second features, and any features that are not rotated. */
 function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const sizes = [pairs, pairs, x.shape[3] - 2 * pairs].filter((size) => size > 0);
   return tf.split(x, sizes, 3);
@@ -41,12 +41,12 @@ function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
 function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const unrotated = x.shape[3] - 2 * pairs;
   const [rotated, ...rest] = unrotated > 0 ? tf.split(x, [2 * pairs, unrotated], 3) : [x];
-  // Splitting the pairs themselves would take the eager engines one call for each value.
+  // Transpose first, because splitting along the last axis would cost the eager engines one call per value.
   const halves = tf.transpose(tf.reshape(rotated!, [-1, pairs, 2]), [0, 2, 1]);
   return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }
 
-/** The layers of a model share one or two pairs of tables, and computing them would dominate tracing. */
+/** The two latest pairs of tables. A model's layers share them, and recomputing them would dominate tracing. */
 let cached: { key: string; tables: Float32Array[] }[] = [];
 
 function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {

@@ -11,7 +11,7 @@ export interface RoutingOptions {
   normalize?: boolean;
   /** Multiplies the weights of the chosen experts. Default: 1. */
   scale?: number;
-  /** Whether a learned `expert_scale`, `[numExperts]`, multiplies them too, as in Gemma 4. Default: false. */
+  /** Whether a learned `expert_scale`, `[numExperts]`, multiplies the weights too, as in Gemma 4. Default: false. */
   useExpertScale?: boolean;
   /** Whether a frozen `selection_bias`, `[numExperts]`, is added to the scores for the choice only. Default: false. */
   useSelectionBias?: boolean;
@@ -28,13 +28,13 @@ type BiasedPart = Exclude<LoraTarget, 'up'>;
 type LoraSize = { rank: number; alpha?: number | undefined };
 
 export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
-  /** All experts of the layer. */
+  /** The number of experts in the layer. */
   numExperts: number;
   /** Experts per token. */
   topK: number;
   /** The hidden features of each expert. */
   units: number;
-  /** By its name in `tf.layers`, or `relu2` for the square of ReLU. Default: `swish`. */
+  /** The experts' activation: a name from `tf.layers`, or `relu2` for the square of ReLU. Default: `swish`. */
   activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'relu2' | 'tanh';
   /** Whether an expert computes down(activation(gate) · up), or else down(activation(up)). Default: true. */
   gated?: boolean;
@@ -134,7 +134,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.reshape(this.withDownBias(this.down(hidden, experts), experts, weights), x.shape);
   }
 
-  /** From `[tokens, topK, 2 × units]` to `[tokens, topK, units]`. Without a gate, the input has that shape too. */
+  /** Maps `[tokens, topK, 2 × units]` to `[tokens, topK, units]`. Without a gate, the shape does not change. */
   private activate(gateUp: tf.Tensor): tf.Tensor {
     if (this.options.gated === false) return this.activation.apply(gateUp);
     if (this.options.clampedSwiGlu === undefined) {
@@ -142,7 +142,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
       return tf.mul(this.activation.apply(gate), up);
     }
     const { alpha, limit } = this.options.clampedSwiGlu;
-    // Splitting the pairs themselves would take the eager engines one call for each value.
+    // Transpose first, because splitting along the last axis would cost the eager engines one call per value.
     const halves = tf.transpose(tf.reshape(gateUp, [-1, this.options.units, 2]), [0, 2, 1]);
     const [gate, up] = tf.split(tf.reshape(halves, gateUp.shape), 2, 2);
     const capped = tf.minimum(gate!, limit);
@@ -173,7 +173,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     const probabilities = scoring === 'softmax' ? scores : normalized(scores);
     observer?.({ layer: this, probabilities, experts, loadBalancingWeight });
 
-    // The gradient of a gather would be a scatter-add, which is not deterministic on GPUs.
+    // Select with a one-hot mask. The gradient of a gather is a scatter-add, which is not deterministic on GPUs.
     const isChosen = tf.oneHot(experts, numExperts, 1, 0, 'float32');
     const ofChosen = (values: tf.Tensor) => tf.sum(tf.mul(isChosen, tf.reshape(values, [-1, 1, numExperts])), 2);
     const chosen = normalize ? normalized(ofChosen(scores)) : ofChosen(scores);
@@ -185,7 +185,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   private choose(scores: tf.Tensor): tf.Tensor {
     const { topK, groups } = this.options;
     const biased = this.selectionBias ? tf.add(scores, this.selectionBias.read()) : scores;
-    // NaN ranks first, as in `torch.topk`. Each engine would order it differently.
+    // Rank NaN first, as `torch.topk` does. Otherwise each engine would order NaN differently.
     const ranked = tf.where(tf.isNaN(biased), tf.fill(biased.shape, Infinity), biased);
     if (groups === undefined || groups.topK === groups.count) return tf.topk(ranked, topK).indices;
     const grouped = tf.reshape(ranked, [scores.shape[0], groups.count, -1]);
@@ -221,7 +221,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return (rows) => tf.add(exactLinear(rows, router), exactLinear(tf.mul(exactLinear(rows, a), scale), b));
   }
 
-  /** Undefined unless LoRA targets `name`. `stack` is the shape before the axes of a matrix. */
+  /** Creates a LoRA adapter if LoRA targets `name`. `stack` is the weights' leading shape, such as `[numExperts]`. */
   private createAdapter(name: LoraTarget, stack: number[], inputs: number, outputs: number) {
     const { lora } = this.options;
     if (!lora?.targets.includes(name)) return undefined;
@@ -237,13 +237,13 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   }
 }
 
-/** Rounded logits would tie, and choose other experts than float32 does. Mixed precision obeys `isFloat32`. */
+/** A matmul that stays in float32 under mixed precision. Rounded router logits would tie and pick other experts. */
 function exactLinear(rows: tf.Tensor, weight: LayerVariable): tf.Tensor {
   const attrs = { transposeA: false, transposeB: true, isFloat32: true };
   return tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: weight.read() }, attrs);
 }
 
-/** The epsilon is that of transformers. It keeps sigmoids that are all 0 from giving NaN. */
+/** Divides scores by their sum. The epsilon, taken from transformers, prevents NaN if all sigmoids are 0. */
 const normalized = (scores: tf.Tensor) => tf.div(scores, tf.add(tf.sum(scores, 1, true), 1e-20));
 
 /** Hides `compute`, a function of `x`, from the gradient tape of TensorFlow.js, which cannot differentiate `topk`. */

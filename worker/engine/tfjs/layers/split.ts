@@ -3,7 +3,7 @@ import type { Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
 
 export interface SplitOptions extends LayerOptions {
-  /** The features of each output. Their sum is that of the input. */
+  /** The number of features of each output. They must add up to the input's features. */
   sizes: readonly number[];
 }
 

@@ -10,7 +10,7 @@ export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOp
   useBias?: boolean;
 }
 
-/** The embedding layer owns the table. A saved head has only that layer's name, and finds it among its ancestors. */
+/** Computes logits with an embedding layer's table. A saved head finds that layer among its ancestors by name. */
 export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
   static readonly className = 'TiedOutputHead';
   private embedding!: layers.Layer;

@@ -10,8 +10,8 @@
 
 namespace hayate {
 
-// Like setenv, which in glibc before 2.41 frees the array that getenv may be reading on another thread. This publishes
-// a new array instead, and keeps the old ones.
+// A setenv that is safe while other threads call getenv. Before glibc 2.41, setenv frees the array that they may be
+// reading. This function publishes a new array instead, and keeps the old arrays.
 inline void SetEnvironment(const std::string& name, const std::string& value) {
   static std::mutex mutex;
   static auto& texts = *new std::deque<std::string>;

@@ -2,7 +2,7 @@ import type { KernelCall } from '../../kernel-call.ts';
 import type { Tensor } from './stablehlo/builder.ts';
 import { materialize, reshape } from './stablehlo/ops.ts';
 
-/** Fewer uses of one weight are more likely a Siamese network than a loop. */
+/** A weight that is used at least this often indicates a loop. Two uses are more likely a Siamese network. */
 const minIterations = 3;
 
 /**
@@ -15,7 +15,7 @@ const minIterations = 3;
 export class LoopFences {
   readonly #tensorOf: (id: number) => Tensor;
   readonly #weightUses = new Map<string, number>();
-  /** By value: its iteration, and the value that it is a view of. */
+  /** For each value computed in a loop: its iteration, and the value whose buffer it views. */
   readonly #carried = new Map<number, { iteration: number; root: number }>();
   #iteration = 0;
 
@@ -23,14 +23,14 @@ export class LoopFences {
     this.#tensorOf = tensorOf;
   }
 
-  /** Over all loops so far. */
+  /** The number of iterations so far, summed over all loops. */
   get iterations(): number {
     return this.#iteration;
   }
 
-  /** Must be called for each call, before its inputs are read. */
+  /** Call this for each kernel call, before reading the call's inputs. */
   enter(call: KernelCall): void {
-    // The chunks of a loss share a weight too, but have barriers of their own.
+    // Restart the count at a barrier. The chunks of a loss share a weight too, but already have their own barriers.
     if (call.kernel === 'Barrier') this.#weightUses.clear();
     const begins = this.#countWeightUse(call) >= minIterations;
     if (begins) this.#iteration += 1;

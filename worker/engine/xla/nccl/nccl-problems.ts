@@ -12,7 +12,7 @@ interface Problem {
 /** The errors of verbs and libfabric when memory cannot be pinned. */
 export const memlockFailure = /(?:ibv_\w+ failed with error|Unable to register memory.*) Cannot allocate memory/;
 
-/** A capability has no effect for a user other than root, and Kubernetes has no field for resource limits. */
+/** The limit must be raised on the node: Kubernetes has no field for it, and capabilities only help root. */
 export const memlockAdvice =
   "set LimitMEMLOCK=infinity in the systemd unit of the node's container runtime (docker run: --ulimit memlock=-1)";
 

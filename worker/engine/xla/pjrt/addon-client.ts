@@ -15,7 +15,7 @@ export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'co
   open: (poolBytes?: number) => NativeClient;
 }
 
-/** Asking the driver for its free memory can take as long as a small step. */
+/** The driver's free memory is read at most this often, because reading it can take as long as a small step. */
 const freeMemoryIntervalMs = 1000;
 
 /** Compilations are polled, so that a worker thread can terminate without waiting for them. */
@@ -35,7 +35,7 @@ export class AddonClient implements PjrtClient {
   #native: NativeClient | undefined;
   #free = { bytes: 0, readMs: -Infinity };
   readonly #targets = new Map<Transfer, ArrayBufferView>();
-  /** Must outlive their registration with the driver. */
+  /** Page-locked host memory, kept from garbage collection while it is registered with the driver. */
   readonly #pinned: Uint8Array[] = [];
   readonly #hostMarksMs: number[] = [];
 
@@ -57,7 +57,7 @@ export class AddonClient implements PjrtClient {
     openClients.add(this);
   }
 
-  /** A GPU is opened on first use, since XLA needs the size of its pool for that, which follows from the plan. */
+  /** A GPU is opened on first use, because opening it fixes the pool's size, which is known only after planning. */
   get native(): NativeClient {
     return (this.#native ??= this.#open());
   }

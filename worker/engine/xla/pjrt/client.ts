@@ -47,7 +47,7 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   readRange(buffer: BufferId, offsetBytes: number, target: ArrayBufferView): void;
   /** Overwrites part of a buffer on the CPU in place, after all executions. */
   writeRange(buffer: BufferId, offsetBytes: number, data: ArrayBufferView): void;
-  /** True for 0 and for a transfer that was awaited. */
+  /** Whether a transfer has completed. True for transfer 0 and for a transfer that was already awaited. */
   arrived(transfer: Transfer): boolean;
   /** Blocks until `target` is filled. Throws the error of any execution that the buffer depends on. */
   wait(transfer: Transfer): void;

@@ -1,6 +1,6 @@
 import { EngineError, outOfMemory } from '../../../errors/engine-error.ts';
 
-/** XLA appends whole modules to some messages. The error's `cause` keeps them. */
+/** Messages are cut to this length, because XLA appends whole modules to some. The error's `cause` keeps it all. */
 const maxMessageLength = 800;
 
 /** Runs an addon call and converts its error to an {@link EngineError} that names `operation`. */

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 
-/** Covers an ELF file's headers and build ID. Hashing whole libraries would take seconds. */
+/** Only this prefix of a library is hashed. It covers the ELF headers and build ID; all of it would take seconds. */
 const headBytes = 65_536;
 
 /** A SHA-256 of `facts` and of the identity of those `binaries` that exist. It does not depend on their paths. */
@@ -20,7 +20,7 @@ export function fingerprintOf(binaries: readonly string[], facts: readonly (stri
   return hash.digest('hex');
 }
 
-/** The CPU plugin generates code for the host's instruction set extensions. */
+/** The host's instruction set extensions, for which the CPU plugin generates its code. */
 export function cpuFeatures(): string {
   return /^flags\s*:(.*)$/m.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1] ?? '';
 }

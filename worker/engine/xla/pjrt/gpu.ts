@@ -52,7 +52,7 @@ export function warmUpGpu(native: NativeClient): void {
     native.finishCompile(id);
     return id;
   };
-  // If all executables come from the cache, cuDNN would first be used during stream capture, which fails.
+  // Initialize cuDNN now. With only cached executables, its first use would be during stream capture, which fails.
   native.unload(compile(convolution));
   const probe = compile(streamProbe);
   const input = native.upload(new Uint8Array(4), 'f32', []);

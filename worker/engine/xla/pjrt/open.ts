@@ -52,13 +52,13 @@ function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags, cuda } = plugin;
   const limitMib = gpuMemoryLimitMib(env);
   const { name: deviceName, computeCapability, memoryMiB } = inspectGpu(addon, limitMib);
-  // Otherwise the plugin could load the NCCL beside it as a second copy.
+  // Load the chosen NCCL first, or the plugin could load the NCCL of its wheels as a second copy.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
   const memory = { totalBytes: nominalBytesOf(memoryMiB * mib), limitBytes: limitMib && limitMib * mib };
   const open = (fixedBytes?: number) => {
     const poolMib = (fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 })) / mib;
-    // XLA takes the fraction as a float32, whose rounding must not make the pool too small.
+    // Add 1 MiB, so that rounding the fraction to float32 cannot make the pool too small.
     return usingGpu(() => openPool(plugin, (poolMib + 1) / memoryMiB, fixedBytes !== undefined));
   };
   const freeBytes = () => usingGpu(() => addon.gpuFreeBytes());

@@ -89,7 +89,7 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
     WaitFor(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
-    // A survivor may offer this memory in the next attempt, so an aborted broadcast must not reach it.
+    // Check before copying: an aborted broadcast must not corrupt memory that this rank may broadcast after a restart.
     communicator().ThrowIfFailed();
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }

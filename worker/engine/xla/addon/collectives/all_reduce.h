@@ -31,9 +31,9 @@ class GpuAllReduce {
   // All-reduces float32 values from the host, independently of the compute stream.
   void StartFromHost(size_t bucket, std::span<const char> values);
   void AwaitOnHost(size_t bucket, std::span<char> sums);
-  // Overwrites host memory with that of rank 0. It passes through the gradients, which are undefined afterwards.
+  // Overwrites host memory with rank 0's. The data passes through the gradient buffers and destroys their contents.
   void Broadcast(std::span<char> memory);
-  // The milliseconds that the GPU stalled in the timed joins that it has passed since the previous call.
+  // The milliseconds that the GPU has stalled in timed joins since the previous call. Only finished joins count.
   double TakeWaited();
 
  private:

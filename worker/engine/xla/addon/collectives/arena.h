@@ -14,14 +14,14 @@ namespace hayate {
 // Limits of the buckets that start and end on the host.
 inline constexpr size_t kHostBucketBytes = 4096, kHostBuckets = 8;
 
-// Zero-initialized device memory, and page-locked memory for the host buckets. No stream may use it when it is
-// destroyed, since the pool reuses the memory at once.
+// Zero-initialized device memory, and page-locked memory for the host buckets. No stream may be using the arena when it
+// is destroyed, since the pool reuses its memory at once.
 class Arena {
  public:
   Arena(Client& client, size_t gradient_bytes);
 
   std::span<char> gradients() const { return {device_.get() + kHostBucketBytes, gradient_bytes_}; }
-  // The device side of the host buckets. Stream order lets them share it.
+  // The device memory of the host buckets. They can all share it, because their collectives run in stream order.
   char* staging() const { return device_.get(); }
   // Throws Failure unless `slot` is below kHostBuckets.
   char* pinned(size_t slot) const;

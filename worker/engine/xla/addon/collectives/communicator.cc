@@ -48,7 +48,7 @@ void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compu
   if (failure_.has_value()) return;
   if (bucket.done == nullptr) bucket.done = events_.Take();
   const cuda::Event ready = compute ? events_.Take() : nullptr;
-  // A full launch queue blocks driver calls, and the watchdog needs the mutex to abort.
+  // Unlock first: this call blocks if the driver's launch queue is full, and the watchdog needs the mutex to abort.
   lock.unlock();
   if (compute) Check(driver_.event_record(ready, *compute), "starting a collective");
   lock.lock();
@@ -102,8 +102,8 @@ void Communicator::Run() {
   }
 }
 
-// While XLA loads a kernel, the driver waits for all running kernels, and blocks the calls of other threads. A
-// collective whose peer is lost runs until it is aborted, so the thread of Run would never get to abort it.
+// Aborts from a second thread if the thread of Run is stuck in the driver. While XLA loads a kernel, the driver blocks
+// other threads until all running kernels end, and a collective whose peer is lost never ends unless it is aborted.
 void Communicator::WatchThread() {
   Lock lock(mutex_);
   while (!failure_.has_value()) {
@@ -129,7 +129,7 @@ void Communicator::Fail(const Failure& failure) {
 }
 
 void Communicator::Split(int color, nccl::Communicator* child) {
-  // The child inherits the nonblocking configuration. A thread of NCCL sets it while the parent is in progress.
+  // The child inherits the nonblocking configuration, so one of NCCL's threads sets `*child` after this call returns.
   const nccl::Result result = nccl_.split(communicator_, color, membership_.rank, child, nullptr);
   Await(communicator_, result == nccl::kSuccess ? nccl::kInProgress : result);
   const auto since = Clock::now();
@@ -142,7 +142,7 @@ void Communicator::Split(int color, nccl::Communicator* child) {
 }
 
 void Communicator::Abort() {
-  // An abort may wait for the stream, on which a kernel of another communicator may hang. So all abort at once.
+  // Abort all communicators concurrently, since one abort may wait for a stream on which another's kernel hangs.
   std::vector<std::thread> threads;
   for (nccl::Communicator* const group : {&within_pod_, &between_pods_}) {
     if (const nccl::Communicator child = __atomic_load_n(group, __ATOMIC_ACQUIRE))
@@ -213,7 +213,7 @@ void Communicator::Call(const Launch& launch, cuda::Stream stream) {
   ThrowInvalidArgument("unknown collective");
 }
 
-// Grouped sends and receives are what ncclAlltoAll runs too, and they do not need NCCL 2.28.
+// Uses grouped sends and receives, as ncclAlltoAll does internally. That function would need NCCL 2.28.
 nccl::Result Communicator::AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks,
                                     cuda::Stream stream) {
   const size_t row_elements = launch.elements / (2 * ranks);
@@ -248,7 +248,7 @@ void Communicator::Await(nccl::Communicator communicator, nccl::Result result) {
 }
 
 nccl::Result Communicator::StateOf(nccl::Communicator communicator) {
-  // An abort frees the communicator.
+  // Check for a failure under the lock, because the abort that follows a failure frees the communicator.
   const Lock lock(mutex_);
   if (failure_.has_value()) throw Failure(*failure_);
   nccl::Result state = nccl::kSuccess;

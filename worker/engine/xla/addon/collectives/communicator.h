@@ -1,6 +1,5 @@
-// NCCL's communicators, their streams, and the thread that uses them. The thread enqueues collectives in the order of
-// their launch. If a rank is lost, it aborts all pending GPU waits, or a second thread does if the driver blocks the
-// first.
+// NCCL's communicators, their streams, and the thread that enqueues collectives in the order of their launch. If a rank
+// is lost, that thread aborts all pending GPU waits. A watchdog thread aborts them if the driver blocks the first.
 #pragma once
 
 #include <chrono>
@@ -29,8 +28,8 @@ struct Membership {
   std::chrono::milliseconds timeout;
 };
 
-// All run in place. Reductions are sums, the i-th rank of a group owns shard i, and rank 0 is the root of a broadcast.
-// An all-to-all sends from the first half of its memory, and receives in the second. See communication/types.ts.
+// All collectives run in place. Reductions are sums, the i-th rank of a group owns shard i, and rank 0 broadcasts. An
+// all-to-all sends from the first half of its memory, and receives in the second. See communication/types.ts.
 enum class Collective { kAllReduce, kReduceScatter, kAllGather, kAllToAll, kBroadcast };
 
 struct Launch {
@@ -95,14 +94,14 @@ class Communicator {
   // Records the first failure, and aborts the communicators.
   void Fail(const Failure& failure);
   void Abort();
-  // Fails if the thread of Run cannot, because it is blocked in the driver.
+  // The watchdog thread. It reports a failure when the thread of Run is blocked in the driver and cannot.
   void WatchThread();
   nccl::Result StateOf(nccl::Communicator communicator);
   // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
   void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
-  // The timeout applies to the time without a completed collective, since a queue on a slow link may take far longer.
+  // Throws if no collective has completed within the timeout. A whole queue on a slow link may take far longer.
   void WatchProgress();
   void ThrowIfCancelled();
   void ThrowIfTimedOut(Clock::time_point since, const char* what) const;

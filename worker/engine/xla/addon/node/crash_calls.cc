@@ -103,7 +103,7 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   Report(number, __builtin_return_address(0));
   signal(number, SIG_DFL);
   raise(number);
-  // A container's first process ignores that signal, but not a fault that recurs on return.
+  // A container's first process ignores the raised signal. A real fault recurs on return; for other signals, exit.
   if (info->si_code <= 0) _exit(128 + number);
 }
 
@@ -112,7 +112,7 @@ void ReportCrashes(const std::string& termination_log, int rank) {
   crash.rank = new std::string(std::to_string(rank));
   crash.handle_wasm_trap = reinterpret_cast<decltype(crash.handle_wasm_trap)>(
       dlsym(RTLD_DEFAULT, "_ZN2v829TryHandleWebAssemblyTrapPosixEiP9siginfo_tPv"));
-  // The first call loads the unwinder, which allocates.
+  // Call backtrace once now, because its first call loads the unwinder, which allocates.
   void* frame;
   backtrace(&frame, 1);
   struct sigaction action{};

@@ -21,7 +21,7 @@ struct BufferType {
   std::vector<int64_t> shape;
 };
 
-// Belongs to one thread.
+// A client must be used by only one thread.
 class Client {
  public:
   explicit Client(Plugin& plugin) : plugin(plugin) {}
@@ -30,7 +30,7 @@ class Client {
 
   Id StartCompile(std::string text, std::string options);
   bool IsCompiled(Id compilation);
-  // Blocks. The executable takes over the id.
+  // Blocks until the compilation ends. The executable gets the compilation's id.
   void FinishCompile(Id compilation);
   Id Deserialize(std::string_view bytes);
   const Executable& executable(Id id);
@@ -53,7 +53,7 @@ class Client {
   void AwaitReady(Id buffer);
   void Destroy(Id buffer);
   void* Address(Id buffer);
-  // Part of a CPU buffer's memory, once no execution uses it.
+  // Waits for all executions, and returns a part of a CPU buffer's memory.
   std::span<char> HostRange(Id buffer, size_t offset, size_t bytes);
 
   PJRT_Device_MemoryStats_Args MemoryStats() const;
@@ -72,7 +72,7 @@ class Client {
   std::unordered_map<Id, PJRT_Buffer*> buffers_;
   std::unordered_map<Id, Event> transfers_;
   std::vector<void*> pinned_;
-  // CPU only, since there is no stream to synchronize with.
+  // The executions in flight. Only the CPU tracks them, since it has no stream to synchronize with.
   std::deque<Event> executions_;
 };
 

@@ -9,7 +9,7 @@
 
 namespace hayate {
 
-// A newer plugin may access fields that were appended to a struct after this header's version.
+// Pads an argument struct, because a newer plugin may access fields that were appended after this header's version.
 template <typename T>
 struct Padded {
   T value;
@@ -18,19 +18,19 @@ struct Padded {
 
 // The memory from which XLA allocates on a GPU.
 struct Pool {
-  // Its share of the GPU's memory, or 0 to open the CPU.
+  // The pool's share of the GPU's memory, or 0 to open the CPU.
   float memory_fraction;
-  // Whether all of it is taken at once. Otherwise it grows in regions of doubling size.
+  // Whether the pool takes its whole share at once. Otherwise it grows in regions of doubling size.
   bool is_fixed;
 };
 
-// A plugin with a client for its first device. Creating one takes seconds on a GPU, so all threads share it, and it
-// lives until the process exits.
+// A plugin with a client for its first device. Creating the client takes seconds on a GPU, so all threads share it, and
+// it lives until the process exits.
 class Plugin {
  public:
-  // The first call of a process decides on the pool.
+  // The first call in a process determines the pool. Later calls ignore `pool`.
   static Plugin& Open(const std::string& file, Pool pool);
-  // Has a topology instead of a client, and needs no driver. `target_config` is a GpuTargetConfigProto as text.
+  // A plugin for compiling without a driver: it has no client. `target_config` is a GpuTargetConfigProto as text.
   static Plugin& Describe(const std::string& file, const std::string& target_config);
 
   // Throws `error`, if any, as a Failure.

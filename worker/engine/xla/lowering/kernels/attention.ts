@@ -33,7 +33,7 @@ import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
-/** Finite, and a power of two so that cuDNN's online softmax rescales it without rounding. */
+/** The score of a hidden key. It is a finite power of two, so that cuDNN's online softmax rescales it exactly. */
 const maskedScore = -(2 ** 41);
 
 /** How far each key is before each query, with the queries and keys as the last two axes of `shape`. */
@@ -48,7 +48,7 @@ function documentBias(positions: Tensor): Tensor {
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
-/** cuDNN takes a sliding window or a bias, but not both. With a bias, the window therefore becomes part of it. */
+/** Adds a bias to the operands. A sliding window becomes part of the bias, because cuDNN does not take both. */
 function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   const { q, k, window } = operands;
   if (window === undefined) return { ...operands, bias };
@@ -56,7 +56,7 @@ function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands 
   return { ...operands, bias: select(isInWindow, bias, maskedScore), window: undefined };
 }
 
-/** Whether each query has a key that the mask leaves, broadcastable to [B, T]. */
+/** Whether each query has at least one unmasked key. The result broadcasts to [B, T]. */
 function hasVisibleKeys({ q, k, causal, window }: AttentionOperands, mask: Tensor): Tensor {
   const { builder } = q;
   if (window === undefined) {

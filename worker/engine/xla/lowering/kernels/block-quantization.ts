@@ -36,7 +36,7 @@ const wordBits = 32;
 const magnitudeMask = 0x7fff_ffff;
 /** Adding this to a small float32 rounds it to the nearest integer, and leaves that in the low bits. */
 const roundingOffset = 1.5 * 2 ** 23;
-/** The rounding error is measured on every so many blocks. A prime does not keep hitting the same columns. */
+/** The rounding error is measured on every 17th block. A prime stride does not keep hitting the same columns. */
 const errorSampleStride = 17;
 
 function bitcast(x: Tensor, type: ElementType): Tensor {
@@ -52,7 +52,7 @@ function scalesOf(blocks: Tensor, bits: QuantizedBits): Tensor {
   // Magnitudes are compared as integers, among which NaN is the largest on every platform.
   const largest = bitcast(reduce('max', and(bitcast(blocks, 'i32'), magnitudeMask), [2]), 'f32');
   const exact = div(largest, largestLevel(bits));
-  // XLA would remove a conversion to bfloat16 and back.
+  // Use reduce_precision, because XLA would optimize away a conversion to bfloat16 and back.
   const bfloat16 = { exponent_bits: '8 : i32', mantissa_bits: '7 : i32' };
   const scales = materialize(exact.builder.op('reduce_precision', [exact], exact, bfloat16));
   return reshape(scales, [...scales.shape, 1]);

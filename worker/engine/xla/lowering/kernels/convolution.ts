@@ -21,7 +21,7 @@ import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.
 import type { Context, Inputs, Lowering, Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, spatialAxes } from './spatial.ts';
 
-/** The three passes of one way to convolve NHWC images with an HWIO filter. Results need only the right size. */
+/** One way to convolve NHWC images with an HWIO filter, and its gradients. The caller reshapes the results. */
 interface Algorithm {
   forward: (x: Tensor, filter: Tensor) => Tensor;
   inputGradient: (dy: Tensor, filter: Tensor) => Tensor;
@@ -147,7 +147,7 @@ function chooseAlgorithm(window: Window, isDepthwise: boolean, { precision }: Co
     ({ filter, extent, stride, before, after }) =>
       filter === stride && extent === stride && before === 0 && after === 0,
   );
-  // Also for 1 × 1 filters: cuBLAS is as fast as cuDNN, whose autotuning takes seconds for each shape.
+  // This includes 1 × 1 filters: cuBLAS is as fast as cuDNN for them, and cuDNN autotunes each shape for seconds.
   if (isTiling) return patchMatMul(window, precision);
   const isStrided = spatialAxes(window).every(({ stride, dilation }) => stride > 1 && dilation === 1);
   if (isStrided && window.inChannels < channelAlignment) return spaceToDepth(window, precision);

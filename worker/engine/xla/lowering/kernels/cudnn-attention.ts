@@ -22,7 +22,7 @@ export type BackwardOperands = Inputs<'y' | 'dy' | 'logSumExp'>;
 
 const bf16 = (x: Tensor) => convert(x, 'bf16');
 
-/** cuDNN accepts a bias of shape [B, 1, 1, S], but computes wrong results with it. */
+/** Broadcasts the bias to its full shape. cuDNN accepts a bias of [B, 1, 1, S], but then computes wrong results. */
 function biasOperands({ q, k, bias }: AttentionOperands): Tensor[] {
   return bias === undefined ? [] : [broadcast(bf16(bias), [sizeOf(q, 0), 1, sizeOf(q, 1), sizeOf(k, 1)], [0, 2, 3])];
 }
@@ -50,7 +50,7 @@ function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads:
 /** Returns y and logSumExp. */
 export function cudnnAttention(attention: AttentionOperands): Tensor[] {
   const { q, k, documents } = attention;
-  // Otherwise the outputs of the documents that cuDNN skips would be whatever their memory held.
+  // Too many documents make the output NaN. cuDNN skips the excess ones, and would leave their outputs uninitialized.
   const v = documents ? select(documents.overflows(), NaN, attention.v) : attention.v;
   const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
   const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
@@ -81,7 +81,7 @@ export function cudnnAttentionGrad(
   const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
-    // XLA sets this itself, but only on the first of several equal calls, and then finds no kernel for the others.
+    // Set this flag on every call. XLA sets it only on the first of equal calls, and then finds no kernel for the rest.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),

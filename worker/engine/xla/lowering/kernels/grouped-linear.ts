@@ -42,7 +42,7 @@ interface Sorted {
   sizes: Tensor;
 }
 
-/** Equal ops are emitted once, so all matmuls of a layer share one sort and one layout. */
+/** Sorts the assignments by group. The builder emits equal ops once, so a layer's matmuls share one sort. */
 function sortByGroup(groups: Tensor, numGroups: number): Sorted {
   const groupOf = reshape(groups, [elementsOf(groups.shape)]);
   const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
@@ -63,7 +63,7 @@ function blocksAt(order: Tensor, firstPositions: Tensor, groupEnds: Tensor, bloc
   return { assignments: materialize(gather(order, [positions])), isUsed: compare(positions, '<', column(groupEnds)) };
 }
 
-/** The rows of `x` for some assignments. A matrix has one row for all `k` assignments of a token. */
+/** The rows of `x` for some assignments. If `x` is 2D, all `k` assignments of a token share one row. */
 function rowsOf(x: Tensor, k: number, assignments: Tensor): Tensor {
   if (x.shape.length === 2) return gather(x, [div(assignments, k)]);
   return gather(reshape(x, [sizeOf(x, 0) * k, sizeOf(x, -1)]), [assignments]);
@@ -77,7 +77,7 @@ function usedRowsOf(x: Tensor, k: number, { assignments, isUsed }: Blocks): Tens
 type LinearInputs = Inputs<'x' | 'weights' | 'groups'>;
 type GradientInputs = Inputs<'x' | 'dy' | 'groups'>;
 
-/** A group with rows, inside the loop over them. */
+/** A nonempty group, as seen inside the loop over all groups. */
 interface Group {
   index: Tensor;
   inner: Capture;
@@ -100,7 +100,7 @@ function forEachGroup(
     const index = dynamicRow(inner(usedFirst), at);
     const start = dynamicRow(inner(starts), index);
     const size = dynamicRow(inner(sizes), index);
-    // A rest of more than half a large block gets a whole one.
+    // If the remaining rows fill more than half of a large block, they get a whole large block.
     const largeCount = div(add(size, Math.ceil(large / 2) - 1), large);
     const inLarge = min(mul(largeCount, large), size);
     const runs = [
@@ -160,9 +160,9 @@ function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
 interface GpuLayout {
   first: Blocks;
   extra: Blocks;
-  /** `[maxExtraBlocks]`. */
+  /** The group of each extra block, `[maxExtraBlocks]`. */
   groupOfExtra: Tensor;
-  /** For each assignment, its row among those of all first blocks and then all extra blocks. */
+  /** The row of each assignment, counting through all first blocks and then through all extra blocks. */
   slots: Tensor;
 }
 

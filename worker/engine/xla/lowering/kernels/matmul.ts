@@ -26,7 +26,7 @@ function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, 
   const ofMatrices = (x: Tensor, w: Tensor) => {
     if (context.platform === 'cuda' || left !== 'mk' || right !== 'nk' || !isMuchLarger(w, x))
       return einsum(`${left},${right}->mn`, x, w, precision);
-    // On CPUs, XLA first transposes the right operand of x · Wᵀ. The barrier keeps it from undoing the swap.
+    // Compute (W · xᵀ)ᵀ, since XLA on CPUs would first transpose W for x · Wᵀ. The barrier keeps XLA from undoing this.
     return transpose(materialize(einsum('nk,mk->nm', w, x, precision)), [1, 0]);
   };
   const product =

@@ -33,7 +33,7 @@ const batchAxes = (x: Tensor) => range(x.shape.length - 1);
 const countOf = (x: Tensor) => elementsOf(x.shape.slice(0, -1));
 const inverseDeviation = (variance: Tensor, epsilon: number) => rsqrt(add(f32(variance), epsilon));
 
-/** One reduction of both tensors. XLA reduces in two stages, and fuses only the first stages of separate reductions. */
+/** Sums both tensors in one reduction. XLA reduces in two stages, and would fuse only the first if they were apart. */
 function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
   return reduceTogether([a, b], [0, 0], batchAxes(a), (a1, b1, a2, b2) => [add(a1, a2), add(b1, b2)]) as [
     Tensor,
@@ -42,8 +42,8 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² cancels if the mean is large, so float32
- * input is shifted by its first sample. For bf16 input, the rounding of the input is the larger error.
+ * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so
+ * float32 input is first shifted by its first sample. bf16 input is not, since its own rounding is the larger error.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);
@@ -92,8 +92,8 @@ function batchNormGrad(
   const inverse = inverseDeviation(inputs.variance, attrs.epsilon);
   const scale = mul(gamma, inverse);
   const centered = sub(f32(x), inputs.mean);
-  // Both passes read x anyway, so each derives the ReLU's mask from it. They apply it in different forms, because
-  // XLA would otherwise store the masked gradient between the passes.
+  // Both passes over x derive the ReLU's mask from x, which they read anyway. They apply the mask with different ops,
+  // because XLA would otherwise store the masked gradient between the passes.
   const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
     if (beta === undefined) return f32(reluGrad({ dy: inputs.dy, y }, attrs));

@@ -21,12 +21,12 @@ import { convert } from '../stablehlo/types.ts';
  * documents of all samples in their order, and then empty ones.
  */
 export class PackedDocuments {
-  /** M. XLA takes 1 to mean that nothing is packed. */
+  /** M, the most documents per sample. It is at least 2, because XLA takes 1 to mean that nothing is packed. */
   readonly perSample: number;
   readonly #count: number;
   /** Each token's document, [B, T]. */
   readonly #documentOf: Tensor;
-  /** The index among all tokens of each document's first one, [B · (M + 1)]. It is B · T for empty documents. */
+  /** The index of each document's first token among all tokens, [B · (M + 1)]. It is B · T for empty documents. */
   readonly #starts: Tensor;
 
   /** @param positions [B, T], and 0 where a document starts */
@@ -47,7 +47,7 @@ export class PackedDocuments {
     return reshape(compare(sliceAxis(this.#starts, 0, this.#count, 1), '<', tokens), []);
   }
 
-  /** [B, M]. */
+  /** The length of each document, [B, M]. */
   lengths(): Tensor {
     const [starts, ends] = [0, 1].map((first) => sliceAxis(this.#starts, 0, first, this.#count));
     return reshape(sub(ends!, starts!), [sizeOf(this.#documentOf, 0), this.perSample]);
@@ -58,7 +58,7 @@ export class PackedDocuments {
     return reshape(mul(this.#starts, sizeOf(x, 2) * sizeOf(x, 3)), [sizeOf(x, 0), this.perSample + 1]);
   }
 
-  /** Softmax statistics from [B · M, H, T] to [B, H, T], so that a layer keeps no more of them than without packing. */
+  /** Converts softmax statistics from [B · M, H, T] to [B, H, T], so that packing saves no extra activations. */
   toSamples(statistics: Tensor): Tensor {
     const { builder, shape } = this.#documentOf;
     const tokens = reshape(builder.iota([shape[0]! * shape[1]!], 0), shape);

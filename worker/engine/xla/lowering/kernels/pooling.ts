@@ -87,7 +87,8 @@ function maxPoolWithArgmax({ x }: Inputs<'x'>, attrs: { includeBatchInIndex?: bo
 
 /**
  * Sends each window's gradient to its first maximum without a scatter, which needs atomics or runs serially. The image
- * is cut into cells of one stride. All elements of a cell lie in the same few windows, and read their winning taps.
+ * is cut into cells of one stride. Each element of a cell checks the few windows over that cell for whether it won
+ * them.
  */
 function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean): Tensor {
   const { builder } = x;
@@ -116,12 +117,12 @@ function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean)
     }),
   );
   const padded = reshape(terms.reduce(add), [batchSize, rows * height.stride, columns * width.stride, inChannels]);
-  // XLA would otherwise store it in float32 for a batch normalization gradient, which reads it twice.
+  // Fix the result's type, or XLA would store it in float32 for a batch normalization gradient, which reads it twice.
   return materialize(convert(slice(padded, [0, height.before, width.before, 0], x.shape), dy.type));
 }
 
 function scatterGradient(x: Tensor, dy: Tensor, window: Window): Tensor {
-  // With its own padding, select_and_scatter does not always select the first maximum.
+  // Pad explicitly, because select_and_scatter does not always select the first maximum if it pads by itself.
   const padded = pad(f32(x), sliding(window).padding, -Infinity);
   const attributes = windowAttributes({ ...sliding(window), padding: x.shape.map(() => [0, 0]) });
   const dx = x.builder.op('select_and_scatter', [padded, f32(dy), x.builder.constant(0, 'f32')], padded, attributes, [

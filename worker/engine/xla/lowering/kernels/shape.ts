@@ -98,14 +98,14 @@ function rowOf({ x, index }: Inputs<'x' | 'index'>): Tensor {
   return x.builder.op('dynamic_slice', [x, ...start], { shape, type: x.type }, { slice_sizes: shape });
 }
 
-/** Replaces that row with one of shape `[1, columns]`. It runs in place if `x` is donated. */
+/** Replaces the row of `x` at `index` with `row`, of shape `[1, columns]`. It runs in place if `x` is donated. */
 function updateRow(
   { x, row, index }: Inputs<'x' | 'row' | 'index'>,
   _: unknown,
   { platform, builder }: Context,
 ): Tensor {
   if (platform !== 'cpu') return builder.op('dynamic_update_slice', [x, row, index, builder.constant(0, 'i32')], x);
-  // `x` is a reshaped vector, which XLA's CPU plugin would copy before and after the update.
+  // Update the flat vector that `x` was reshaped from. Otherwise XLA's CPU plugin would copy it before and after.
   const [whole, part] = [x, row].map((each) => reshape(each, [elementsOf(each.shape)])) as [Tensor, Tensor];
   return reshape(builder.op('dynamic_update_slice', [whole, part, mul(index, part.shape[0]!)], whole), x.shape);
 }
@@ -118,7 +118,7 @@ function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Contex
   const length = tensors.reduce((sum, { shape }) => sum + shape[0]!, 0);
   const isLargeVector = tensors[0].shape.length === 1 && length >= minCopiedElements;
   if (platform !== 'cpu' || !isLargeVector) return concatenate(tensors, axisOf(axis, tensors[0].shape.length));
-  // Otherwise XLA turns the first update into a padding, which is as slow.
+  // Materialize the zeros, or XLA would turn the first update into a pad op, which is as slow as a concatenation.
   let whole = materialize(builder.constant(0, widestType(tensors), [length]));
   let offset = 0;
   for (const part of tensors) {

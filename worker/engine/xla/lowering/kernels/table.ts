@@ -17,7 +17,7 @@ import { shapes } from './shape.ts';
 import { softmaxes } from './softmax.ts';
 import { warps } from './warp.ts';
 
-/** By kernel name: those of TensorFlow.js, of tfjs/kernels and of the segment planner. */
+/** The lowerings of the kernels of TensorFlow.js, of tfjs/kernels and of the segment planner, by kernel name. */
 export const lowerings: ReadonlyMap<string, Lowering> = new Map(
   [
     activations,

@@ -20,7 +20,7 @@ export class Builder {
     this.#prefix = prefix;
   }
 
-  /** For a region that can read the values of this block, whose names it must not reuse. */
+  /** A builder for a nested region. The region can read this block's values, so its names get another prefix. */
   nested(): Builder {
     return new Builder(`${this.#prefix}n`);
   }

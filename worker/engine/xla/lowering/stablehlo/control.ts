@@ -1,9 +1,7 @@
 import { declaration, region, type Tensor } from './builder.ts';
 import { add, compare, reshape } from './ops.ts';
 
-/*
- * Ops whose work depends on data: loops, the slices that they take, and sorting.
- */
+/* Ops whose work depends on data: loops, dynamic slices and sorting. */
 
 /** Makes a tensor from outside a loop usable in its body. */
 export type Capture = (outer: Tensor) => Tensor;

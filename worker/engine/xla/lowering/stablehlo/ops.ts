@@ -282,7 +282,7 @@ export function reduce(reducer: Reducer, x: Tensor, axes: readonly number[]): Te
   return reduceTogether([x], [identity], axes, combine)[0] as Tensor;
 }
 
-/** Reduces tensors of one shape in one pass. `combine` receives one scalar of each, twice. */
+/** Reduces several tensors of one shape in one pass. `combine` receives two lists, each with a scalar per tensor. */
 export function reduceTogether(
   tensors: readonly Tensor[],
   identities: readonly number[],
