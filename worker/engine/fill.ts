@@ -108,14 +108,14 @@ function toNormal(samples: Float32Array, mean: number, stddev: number, limit: nu
     const position = (samples[at] as number) * strips;
     const strip = position | 0;
     let x = (2 * (position - strip) - 1) * (widths[strip] as number);
-    if (Math.abs(x) >= (widths[strip + 1] as number)) x = atEdge(x, strip, random);
+    if (Math.abs(x) >= (widths[strip + 1] as number)) x = sampleAtEdge(x, strip, random);
     if (Math.abs(x) <= limit) samples[at++] = mean + stddev * x;
     else samples[at] = random();
   }
 }
 
 /** Handles a sample in the tail or at the edge of its strip. Returns NaN to reject the sample. */
-function atEdge(x: number, strip: number, random: () => number): number {
+function sampleAtEdge(x: number, strip: number, random: () => number): number {
   if (strip === 0) return Math.sign(x) * tail(random);
   const bottom = heights[strip] as number;
   return bottom + random() * ((heights[strip + 1] as number) - bottom) < density(x) ? x : Number.NaN;

@@ -230,7 +230,7 @@ export function stepActions(
     ({ variable }) => variable,
   );
   const missing = new Map(buckets.map((bucket) => [bucket.id, bucket.parts.length]));
-  const prepare = preparations(graph, buckets, passes, actions);
+  const prepare = firstUseEmitter(graph, buckets, passes, actions);
   // Store accumulators before marking gradients ready, because the all-reduce may overwrite a gradient in place.
   const accumulatedFirst = graph.variables.toSorted(
     (a, b) => Number(b.kind === 'accumulated') - Number(a.kind === 'accumulated'),
@@ -240,7 +240,7 @@ export function stepActions(
   const nodes = orderNodes(graph);
   const lastUse = lastUses(graph, nodes);
   const applicable = new Map<number, ReadyGradient[]>();
-  const apply = applying(graph, actions, accumulates ? onePass : passes);
+  const apply = localUpdateEmitter(graph, actions, accumulates ? onePass : passes);
 
   const markReady = ({ index, value, localGradient, kind }: Variable, at: number): void => {
     if (kind === 'accumulated') {
@@ -289,7 +289,7 @@ export function stepActions(
 }
 
 /** Returns an idempotent function that emits the actions required before the first use of a root value. */
-function preparations(
+function firstUseEmitter(
   graph: Graph,
   buckets: readonly Bucket[],
   passes: Passes,
@@ -340,19 +340,19 @@ function updateActions(graph: Graph, buckets: readonly Bucket[], { all, perVaria
       isTrained({ variable })
         ? [
             ...perVariable.flatMap((pass) => variableParts.map((part): Action => ({ kind: 'update', pass, ...part }))),
-            ...constraining(graph, variable),
+            ...constraintActions(graph, variable),
           ]
         : variableParts.map((part) => ({ kind: 'average', ...part })),
     ),
   ];
 }
 
-function constraining(graph: Graph, variable: number): Action[] {
+function constraintActions(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
 /** Returns a function that emits the updates from local gradients. With a global norm, all wait for the step's end. */
-function applying(
+function localUpdateEmitter(
   graph: Graph,
   actions: Action[],
   { all, perVariable }: Passes,
@@ -367,7 +367,10 @@ function applying(
       passes.flatMap((pass) => some.map((each): Action => ({ kind: 'apply', pass, ...each })));
     actions.push(...over(all, applicable.filter(isTrained)));
     for (const each of applicable) {
-      actions.push(...over(isTrained(each) ? perVariable : ['update'], [each]), ...constraining(graph, each.variable));
+      actions.push(
+        ...over(isTrained(each) ? perVariable : ['update'], [each]),
+        ...constraintActions(graph, each.variable),
+      );
     }
   };
 }

@@ -31,8 +31,8 @@ export class Deviations {
   /** Returns a warning about deviations not reported yet, or undefined. */
   warning({ peakBytes, device }: MemoryStats): string | undefined {
     const found = new Map<Kind, string | undefined>([
-      ['ledger', this.#ofLedger(peakBytes)],
-      ['device', device && this.#ofDevice(device.peak)],
+      ['ledger', this.#ledgerDeviation(peakBytes)],
+      ['device', device && this.#deviceDeviation(device.peak)],
     ]);
     const messages: string[] = [];
     for (const [kind, message] of found) {
@@ -43,7 +43,7 @@ export class Deviations {
     return messages.length === 0 ? undefined : messages.join('; ');
   }
 
-  #ofLedger(peakBytes: number): string | undefined {
+  #ledgerDeviation(peakBytes: number): string | undefined {
     const { deviation } = this.#ledger;
     if (deviation !== undefined) {
       const { event, predictedBytes, measuredBytes } = deviation;
@@ -54,7 +54,7 @@ export class Deviations {
     return peakBytes > planned ? `a peak of ${peakBytes} bytes, but the plan predicts ${planned}` : undefined;
   }
 
-  #ofDevice(peakBytes: number): string | undefined {
+  #deviceDeviation(peakBytes: number): string | undefined {
     const planned = this.#peakBytes;
     const beyond = peakBytes - planned;
     if (beyond <= slack.bytes || beyond <= slack.share * planned) return undefined;

@@ -131,7 +131,7 @@ export class Evaluator {
   async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
     if (this.#options.training.gathers === undefined) return await compiling;
     const done = compiling.then(() => true);
-    while (!(await Promise.race([done, sleep(compilingVoteMs, false)]))) this.#sum({ isCompiling: true });
+    while (!(await Promise.race([done, sleep(compilingVoteMs, false)]))) this.#sumVotes({ isCompiling: true });
     return await compiling;
   }
 
@@ -139,12 +139,12 @@ export class Evaluator {
   #vote(hasBatch: boolean, isStopped: boolean): { hasBatch: boolean; isStopped: boolean } {
     if (this.#options.training.gathers === undefined) return { hasBatch, isStopped };
     for (;;) {
-      const vote = this.#sum({ hasBatch, isStopped });
+      const vote = this.#sumVotes({ hasBatch, isStopped });
       if (!vote.isCompiling) return vote;
     }
   }
 
-  #sum({ hasBatch = false, isStopped = false, isCompiling = false }) {
+  #sumVotes({ hasBatch = false, isStopped = false, isCompiling = false }) {
     const { training, context } = this.#options;
     const { validationVote } = shardingOf(training.buckets)!;
     context.reducer.submitCounts(validationVote, Float32Array.from([hasBatch, isStopped, isCompiling], Number));

@@ -176,7 +176,7 @@ export class DeviceReducer implements GradientReducer {
 
   submit(bucket: number, isTimed = false): void {
     this.#timed.delete(bucket);
-    for (const launch of this.#launchable(bucket)) this.#launch(launch, isTimed);
+    for (const launch of this.#takeLaunches(bucket)) this.#launch(launch, isTimed);
     if (this.#schedule !== undefined && this.#submitted.size === gradientBuckets(this.#buckets).length)
       this.#endPass(this.#schedule);
   }
@@ -216,7 +216,7 @@ export class DeviceReducer implements GradientReducer {
   }
 
   /** Records that `bucket` was submitted, and returns the launches that can start now. */
-  #launchable(bucket: number): readonly Launch[] {
+  #takeLaunches(bucket: number): readonly Launch[] {
     const { elements, elementBytes = 4 } = this.#buckets[bucket]!;
     if (this.#schedule !== undefined) {
       const isTimedPass = this.#order === undefined && this.#passes >= timedPasses.first;

@@ -95,7 +95,7 @@ export class Weights {
    */
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
-    const op = this.#stepOf(variable, step, first, pass);
+    const op = this.#optimizerStepOf(variable, step, first, pass);
     if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, first)) {
       throw this.#nonFinite(variable, step);
     }
@@ -156,7 +156,7 @@ export class Weights {
     return optimizerOps(this.#settings, applied, learningRate, decays);
   }
 
-  #stepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
+  #optimizerStepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
     if (this.#ops?.of !== step) {
       const rate = this.schedule.learningRateOf(step);
       const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));

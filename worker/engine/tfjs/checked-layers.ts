@@ -25,7 +25,7 @@ const named: Readonly<Record<string, readonly string[]>> = {
  * Adds the valid names to TensorFlow.js's error for an unknown activation, constraint, initializer or regularizer.
  * Returns other errors unchanged.
  */
-function withNames(kind: string, error: unknown): unknown {
+function withValidNames(kind: string, error: unknown): unknown {
   const [, what = '', name = ''] = /^Unknown (\w+): (\w+)/.exec((error as Error).message) ?? [];
   const known = named[what];
   if (known === undefined) return error;
@@ -51,7 +51,7 @@ const checked =
     try {
       layer = create(watched, ...others) as typeof layer;
     } catch (error) {
-      throw withNames(kind, error);
+      throw withValidNames(kind, error);
     }
     // Wrapper layers ignore the `trainable` setting.
     if ('trainable' in settings && settings.trainable === false) layer.trainable = false;

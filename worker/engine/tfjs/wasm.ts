@@ -71,7 +71,7 @@ export class WasmDevice extends Device {
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     if (name.startsWith('Dilation2D'))
       throw new EngineError('kernelMissing', 'dilation2d would give wrong results here; use pooling or a convolution');
-    const copy = this.computes ? undefined : copyOf(name, inputs, attrs);
+    const copy = this.computes ? undefined : dryOutputOf(name, inputs, attrs);
     if (copy !== undefined) return this.allocate(copy.shape, copy.dtype as DType);
     using _mode = override(mode, { computes: this.computes });
     return super.runStock(name, inputs, attrs);
@@ -100,7 +100,7 @@ export class WasmDevice extends Device {
 }
 
 /** The output type of a Slice or Concat. A dry run skips these kernels, which loop over all rows in JavaScript. */
-function copyOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
+function dryOutputOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
   if (name === 'Slice') {
     const x = inputs['x'] as TensorInfo;
     const [, shape] = tf.slice_util.parseSliceParams(x, attrs['begin'] as number[], attrs['size'] as number[]);

@@ -28,7 +28,7 @@ const ruleOf =
  */
 function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleContext) {
   const { sizes, pads, rest } = spaceToBatchParams(name, inputShape('x'), inputShape('filter'), attrs);
-  const thinnedDy = () => tf.spaceToBatchND(dy, sizes, rest);
+  const subsampledDy = () => tf.spaceToBatchND(dy, sizes, rest);
   const window = { strides: 1, pad: 'valid', dataFormat: 'NHWC', dilations: 1 };
   return {
     x: () => {
@@ -38,11 +38,11 @@ function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleCo
         (size, axis) => size + (pads[axis]?.[0] ?? 0) + (pads[axis]?.[1] ?? 0),
       );
       const thinned = [n * high * wide, (padded as number) / high, (beside as number) / wide, channels];
-      const inputs = { dy: thinnedDy(), filter: input('filter') };
+      const inputs = { dy: subsampledDy(), filter: input('filter') };
       return tf.batchToSpaceND(run(`${name}BackpropInput`, inputs, { ...window, inputShape: thinned }), sizes, pads);
     },
     filter: () => {
-      const inputs = { x: tf.spaceToBatchND(input('x'), sizes, pads), dy: thinnedDy() };
+      const inputs = { x: tf.spaceToBatchND(input('x'), sizes, pads), dy: subsampledDy() };
       return run(`${name}BackpropFilter`, inputs, { ...window, filterShape: inputShape('filter') });
     },
   };

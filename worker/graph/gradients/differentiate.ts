@@ -61,7 +61,7 @@ export function differentiate(
     for (const [name, id] of weightsFirst) {
       const thunk = thunks[name];
       if (thunk === undefined) throw noGradient(recording, step, `for its input ${name}`);
-      const gradient = checked(recording, step, id, computed(recording, step, id, thunk));
+      const gradient = checkGradient(recording, step, id, computeGradient(recording, step, id, thunk));
       localGradients.set(id, [...(localGradients.get(id) ?? []), gradient]);
       if (fromBatch.has(id)) batchGradients.push(recording.valueOf(gradient));
     }
@@ -191,7 +191,7 @@ function assignRoles(nodes: Node[], first: number, batchGradients: readonly Valu
 }
 
 /** Computes the gradient of one input. If a kernel is missing, the error names the op being differentiated. */
-function computed(recording: Recording, step: Step, id: ValueId, thunk: () => Tensor): Tensor {
+function computeGradient(recording: Recording, step: Step, id: ValueId, thunk: () => Tensor): Tensor {
   try {
     const gradient = thunk();
     if (!needsUnbroadcast.has(step.op.kernelName)) return gradient;
@@ -202,7 +202,7 @@ function computed(recording: Recording, step: Step, id: ValueId, thunk: () => Te
   }
 }
 
-function checked(recording: Recording, step: Step, id: ValueId, gradient: Tensor): Tensor {
+function checkGradient(recording: Recording, step: Step, id: ValueId, gradient: Tensor): Tensor {
   const shape = recording.values[id]?.shape ?? [];
   if (gradient.dtype === 'float32' && gradient.shape.join() === shape.join()) return gradient;
   throw new GraphError(

@@ -19,7 +19,7 @@ const convolution: Decomposition = ({ x, filter }, attrs) => {
   ]);
   const dilations: [number, number] = [window.dilationHeight, window.dilationWidth];
   const strides: [number, number] = [strideHeight, strideWidth];
-  const y = tf.conv2d(images as never, flat(filter as Tensor) as never, strides, padOf(attrs), 'NHWC', dilations);
+  const y = tf.conv2d(images as never, to2dFilter(filter as Tensor) as never, strides, padOf(attrs), 'NHWC', dilations);
   return tf.reshape(y, window.outShape);
 };
 
@@ -54,7 +54,7 @@ const transposedConvolution: Decomposition = ({ dy, filter }, attrs) => {
   const images = tf.reshape(dy as Tensor, [batchSize * outDepth, outHeight, outWidth, outChannels]);
   const shape: [number, number, number, number] = [batchSize * outDepth, inHeight, inWidth, filterDepth * inChannels];
   const strides: [number, number] = [strideHeight, strideWidth];
-  const all = tf.conv2dTranspose(images as never, flat(filter as Tensor) as never, shape, strides, padOf(attrs));
+  const all = tf.conv2dTranspose(images as never, to2dFilter(filter as Tensor) as never, shape, strides, padOf(attrs));
   const size = inHeight * inWidth * inChannels;
   const parts = tf.split(all as Tensor, filterDepth, -1).map((part, plane) => {
     const spread = tf.pad(tf.reshape(part, [batchSize, outDepth, 1, size]), [
@@ -100,7 +100,7 @@ export const ops3d: Readonly<Record<string, Decomposition>> = {
 };
 
 /** Converts a 3D filter to 2D by folding its depth into the input channels. */
-function flat(filter: Tensor): Tensor {
+function to2dFilter(filter: Tensor): Tensor {
   const [depth, height, width, from, to] = filter.shape as Volume;
   return tf.reshape(tf.transpose(filter, [1, 2, 0, 3, 4]), [height, width, depth * from, to]);
 }

@@ -38,7 +38,7 @@ function inputGradient(device: WasmDevice, { dy, filter }: Inputs<'dy' | 'filter
     right: w.inWidth - w.outWidth + w.padInfo.left,
   };
   const isDirect = w.strideHeight === 1 && w.strideWidth === 1 && Object.values(sides).every((pad) => pad >= 0);
-  const x = isDirect ? device.alias(dy) : spread(device, dy, w, sides);
+  const x = isDirect ? device.alias(dy) : dilateAndPad(device, dy, w, sides);
   const pad = isDirect ? explicitPadding(sides) : 'valid';
   const out = device.call('Conv2D', { x, filter: flipped }, { strides: 1, pad, dataFormat: 'NHWC', dilations: 1 });
   device.release(flipped, x);
@@ -59,7 +59,7 @@ function flip(device: Device, filter: TensorInfo, w: Window): TensorInfo {
 }
 
 /** Dilates and zero-pads dy so that a VALID convolution yields the gradient. */
-function spread(device: Device, dy: TensorInfo, w: Window, { top, left }: Sides): TensorInfo {
+function dilateAndPad(device: Device, dy: TensorInfo, w: Window, { top, left }: Sides): TensorInfo {
   const height = w.inHeight + w.filterHeight - 1;
   const width = w.inWidth + w.filterWidth - 1;
   return device.compute([w.batchSize, height, width, w.outChannels], (target) => {
