@@ -79,5 +79,5 @@ export function formatBitRate(bitsPerSecond: number): string {
   return `${Number((bitsPerSecond / unit).toPrecision(3))} ${prefix}bit/s`;
 }
 
-/** Quotes text from data or a model. JSON leaves the C1 controls, which a terminal may obey. */
+/** Quotes text from data or a model. Also replaces the C1 controls, which JSON keeps and a terminal may obey. */
 export const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');

@@ -116,7 +116,7 @@ if (process.env[standbyVariable] !== undefined) {
 /** Writes the termination message and exits. Defaults to success. */
 function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
-  // Before the message is shortened, which could leave half of a secret.
+  // Redact before the message is shortened, which could leave half of a secret.
   const message = redactor.text(termination.message);
   const text = terminationText({ ...termination, message }, rank, redactor.value(attempts?.lastReport));
   exit(text, termination === finished ? 0 : exitCode(termination));
@@ -133,7 +133,7 @@ function exit(message: string, code: number): never {
   exitProcess(code);
 }
 
-/** process.exit joins libuv's threads, so it would wait forever for a call on a hanging volume. execve kills them. */
+/** Exits. process.exit would wait forever for a libuv thread on a hanging volume, so execve then kills the threads. */
 function exitProcess(code: number): never {
   if (process.getActiveResourcesInfo().some((name) => /^(FSReq|CloseReq)/.test(name)))
     process.once('exit', () => process.execve?.(process.execPath, ['node', '-e', `process.exit(${code})`], {}));

@@ -40,7 +40,7 @@ export async function findBestModel(
   return undefined;
 }
 
-/** Like {@link findBestModel}, with the model's step. That is undefined if the file is corrupt. */
+/** Like {@link findBestModel}, and also returns the model's step, which is undefined if the file is corrupt. */
 export async function inspectBestModel(
   location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
   storage: Storage,
@@ -51,7 +51,7 @@ export async function inspectBestModel(
   return { file, step: layout.ok ? layout.value.step : undefined };
 }
 
-/** S3 reads this much in concurrent requests. */
+/** The size of one read. S3 splits a read of this size into concurrent requests. */
 const copyBytes = 32 << 20;
 
 /**
@@ -79,7 +79,7 @@ export async function copyBest(
   const reported = (source: ReadableFile): ReadableFile => ({
     bytes: source.bytes,
     read: (offset, target) => {
-      // A retried write reads its file again.
+      // Capped, because a retried write reads its file again.
       bytes = Math.min(totalBytes, bytes + target.length);
       if (totalBytes > copyBytes) onProgress?.({ bytes, totalBytes });
       return source.read(offset, target);
@@ -95,8 +95,8 @@ const failureIn = (directory: string) => (cause: unknown) => {
 };
 
 /**
- * Makes a best model that {@link copyBest} has taken from another job refer to the frozen weights of this job. Their
- * values are the same, but their digests depend on the number of shards.
+ * Makes a best model that {@link copyBest} took from another job refer to this job's frozen weights. The values are the
+ * same, but their digests depend on the number of shards.
  * @param digests by the name of the weight
  * @throws StorageError
  */

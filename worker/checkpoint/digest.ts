@@ -34,8 +34,8 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
 }
 
 /**
- * Equal on ranks that have the same counters and replicated tensors. It only has to detect accidents, and SHA-256
- * would take as long as loading the weights.
+ * A digest that is equal on ranks with the same counters and replicated tensors. It uses CRC-32, since it only has to
+ * detect accidents, and SHA-256 would take as long as loading the weights.
  */
 export async function replicaDigest(state: TrainingState): Promise<string> {
   const tensors = replicated(allTensors(state));

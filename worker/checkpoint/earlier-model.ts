@@ -17,10 +17,10 @@ export function modelDirectory(directory: string, { namespace, name }: Pick<JobF
 
 /** The job that starts from an earlier one. */
 export interface EarlierModelRequest {
-  /** Its checkpoint.directory. */
+  /** The job's checkpoint.directory. */
   directory: string;
   job: JobFile;
-  /** False if it only evaluates. */
+  /** False if the job only evaluates. */
   exportsModel: boolean;
 }
 
@@ -43,7 +43,7 @@ export async function finishedModel(
   if (name === job.name && exportsModel)
     return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
   const location = modelDirectory(directory, { ...job, name });
-  // A job that has trained on the model must not fail because the earlier job is being repeated.
+  // Skip the checks once this job has a checkpoint. It must not fail because the earlier job is being run again.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
@@ -68,7 +68,7 @@ export async function finishedModel(
   };
 }
 
-/** Every attempt rewrites job.json when it starts. */
+/** When a job's latest attempt started. Every attempt rewrites job.json when it starts. */
 async function startedMs(directory: string, jobUid: string, storage: Storage): Promise<number> {
   return (await modifiedMs(joinLocation(jobDirectory({ directory, jobUid }), jobFileName), storage)) ?? 0;
 }

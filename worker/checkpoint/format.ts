@@ -28,7 +28,7 @@ const digestEnd = lengthBytes + headerPrefix.length + 64;
 export const prefixBytes = digestEnd;
 const alignment = 64;
 const maxHeaderBytes = 64 << 20;
-/** A checkpoint may be the `initialWeights` of a stranger, who can also compute its checksum. */
+/** Parses with limits, since a checkpoint may be untrusted `initialWeights` with a valid checksum. */
 const parse = (json: string) => parseBoundedJson(json, 2_000_000);
 
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
@@ -39,19 +39,19 @@ const blockDigests = z.string().regex(/^[0-9a-f]*$/);
 /** The capture group is the name of the index, without its extension or digest. */
 export const shardFilePattern = /^([\w-]{1,64})\.shard-\d+-of-\d+\.[0-9a-f]{12}\.safetensors$/;
 const shardFile = z.strictObject({ name: z.string().regex(shardFilePattern), sha256: digestText });
-/** A file in the directory of its index, with its {@link shardDigest}. */
+/** A shard file, which is in the directory of its index, with its {@link shardDigest}. */
 export type ShardFile = z.output<typeof shardFile>;
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
   ...counters.shape,
-  /** Shard files and frozen weights have none. */
+  /** Absent in shard files and in the file of frozen weights. */
   identity: identitySchema.optional(),
   earlyStopping: earlyStopping.optional(),
   /** Tensors of the training state, in file order. Only the sharded ones have their shape here. */
   state: z.array(z.strictObject({ name, sha256: blockDigests, shape: shape.optional() })).max(100_000),
-  /** By shard index. */
+  /** The shard files, by shard index. */
   shards: z.array(shardFile).max(100_000).optional(),
-  /** Stored once per job, in another file. See frozen.ts. */
+  /** The frozen weights, whose data is stored once per job, in another file. See frozen.ts. */
   frozen: z.array(z.strictObject({ name, shape, sha256: blockDigests })).max(100_000),
   model: z
     .strictObject({
@@ -110,7 +110,7 @@ export function shardDigest(tensors: readonly TensorSpec[], digests: readonly st
   return createHash('sha256').update(text).digest('hex');
 }
 
-/** Stands for the digest of each tensor that the shards with these digests hold. */
+/** The digest that the index lists for every sharded tensor, computed from the digests of the shard files. */
 export function shardedDigest(shardDigests: readonly string[]): string {
   return createHash('sha256').update(shardDigests.join()).digest('hex');
 }

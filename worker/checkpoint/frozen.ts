@@ -21,7 +21,7 @@ export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referenc
   return { stored, referenced };
 }
 
-/** The file is content-addressed, so a stale attempt cannot replace it with other weights. */
+/** The file's name. It is content-addressed, so a stale attempt cannot replace the file with other weights. */
 function frozenName(frozen: Layout['frozen']): string {
   const text = JSON.stringify(frozen.map(({ name, shape, sha256 }) => [name, shape, sha256]));
   return `frozen-${createHash('sha256').update(text).digest('hex').slice(0, 16)}.safetensors`;

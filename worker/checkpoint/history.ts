@@ -8,7 +8,7 @@ const span = z.object({
   /** Last step of the range. */
   step: z.int().min(1),
   steps: z.int().min(1),
-  /** Of the global batch. */
+  /** The loss of the global batch. */
   loss: z.number(),
   learningRate: z.number().optional(),
   gradientNorm: z.number().optional(),
@@ -33,9 +33,9 @@ const completion = z.object({ prompt: z.string(), completion: z.string() });
 export type Completion = z.output<typeof completion>;
 
 const predictions = z.object({
-  /** From before training and from the latest step that has any. */
+  /** The completions from before training, and from the latest step that has any. */
   completions: z.array(z.object({ step: z.int().min(0), samples: z.array(completion) })).optional(),
-  /** Of the latest validation, by actual and predicted class. */
+  /** The confusion matrix of the latest validation, by actual and predicted class. */
   confusionMatrix: z.array(z.array(z.number())).optional(),
 });
 export type Predictions = z.output<typeof predictions>;
@@ -47,13 +47,13 @@ export const historySchema = z.object({
   program: z.string(),
   /** Number of ranks. */
   workers: z.int().min(1),
-  /** The latest changes of that number, each after `step`. */
+  /** The latest changes of the number of ranks, each after `step`. */
   resizes: z
     .array(z.object({ step: z.int(), from: z.int(), to: z.int() }))
     .max(1000)
     .optional(),
   globalBatchSize: z.int().min(1),
-  /** Of all ranks, including padding. */
+  /** The tokens of all ranks in one step, including padding. */
   tokensPerStep: z.number().optional(),
   /** Time of writing, in ISO 8601. */
   time: z.iso.datetime(),
@@ -63,7 +63,7 @@ export const historySchema = z.object({
   stoppedEarly: z.string().optional(),
   /** What changed or was lost when this job resumed. Later attempts keep reporting it. */
   warnings: reportedWarnings.optional(),
-  /** What became of the rows of each text dataset. */
+  /** A summary of how the rows of each text dataset became samples. */
   data: z.array(z.string()).optional(),
   /** The hyperparameters, as names and values. */
   recipe: z.record(z.string(), z.string()).optional(),

@@ -13,9 +13,9 @@ interface Rule {
   what: string;
   /** Describes a change, if the values would mean nothing to a user. Default: `what`, with both values. */
   change?: string;
-  /** The dataset that it describes, if any. */
+  /** The dataset that the aspect describes, if any. */
   dataset?: 'training' | 'validation';
-  /** The setting that determines it. */
+  /** The setting that determines the aspect. */
   setting: string;
   /** On resume, a change is refused with this failure reason, or reported with this warning. */
   onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
@@ -45,7 +45,7 @@ const rules = {
     setting: 'the model and revision of fromPretrained',
     onResume: { refuse: 'BaseModelChanged' },
   },
-  // A full fine-tuning has all its weights in the checkpoint.
+  // A change is only a warning, because a full fine-tuning has all its weights in the checkpoint.
   baseModel: {
     what: 'the base model, whose weights are not loaded again,',
     setting: 'the model and revision of fromPretrained',
@@ -105,11 +105,11 @@ export const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha
 /** A file of the base model's weights. */
 export type BaseFile = z.output<typeof baseFile>;
 
-/** It is shown in messages, so it holds only digests of what may be secret. */
+/** The identity is shown in messages, so it holds only digests of anything that may be secret. */
 export const identitySchema = z.object({
   /** By {@link Aspect}. An empty or missing value is unknown, and matches any other. */
   aspects: z.record(text, text),
-  /** Of the rules by which Hayate turns the rows of text datasets into tokens. Missing without any. */
+  /** The version of the rules by which Hayate turns text rows into tokens. Absent without a text dataset. */
   encodingVersion: z.int().optional(),
   /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
@@ -123,10 +123,10 @@ export const identitySchema = z.object({
   parameters: z.record(text, text),
   schedule: z.object({
     globalBatchSize: z.int(),
-    /** With the world size, it determines the first batch of a stream. */
+    /** The batch size per rank. With the world size, it determines the first batch of a stream. */
     batchSize: z.int(),
     accumulationSteps: z.int().min(1),
-    /** Of the whole job. 0 until the state to resume from is known. */
+    /** The updates of the whole job. 0 until the state to resume from is known. */
     totalUpdates: z.int(),
     /** The end of the warmup, if the learning rate then decays until the job's last update. */
     decayStart: z.number().optional(),
@@ -152,13 +152,13 @@ export function sharedParts({ aspects }: JobIdentity): { name: string; digest: s
 
 /** How an attempt continues from a state. Without a refusal or warnings, nothing of importance has changed. */
 export interface Resumption {
-  /** `undo` completes "with …". */
+  /** Set if the job must not resume. `undo` is the remedy, worded to follow "apply it again with". */
   refusal?: { reason: string; problem: string; undo: string };
   warnings: Warning[];
   /** Why the best validation result no longer counts, if it does not. */
   bestReset?: string;
   decayShift: number;
-  /** Set to the reason of the warning that the training data or the program has changed, as for a new stage. */
+  /** If the training data or the program has changed, the reason of the warning that should suggest a new stage. */
   newStageWarning?: Warning['reason'];
 }
 
@@ -179,7 +179,7 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
-  // A checkpoint does not name its version, but each since 0.4 lists this aspect, even if it is unknown.
+  // A checkpoint does not record Hayate's version, but all since 0.4 list this aspect, even if its value is unknown.
   const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
@@ -240,14 +240,14 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const isKnown = (aspect: Aspect) => Boolean(before.aspects[aspect] && now.aspects[aspect]);
   const differs = (aspect: Aspect) => isKnown(aspect) && before.aspects[aspect] !== now.aspects[aspect];
   const ignored = new Set<Aspect>();
-  // Its files are compared instead, once they are at hand.
+  // The base model's files are compared instead, once they are available.
   if (before.baseFiles !== undefined) ignored.add('adapterBase').add('baseModel');
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // A built-in text program opens the files of both sets for each. Its rows tell which set has changed.
+  // Compare rows instead of files: a built-in text program opens the files of both datasets for each of them.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
-  // Other training rows may change the length of all samples, but not the metrics of the same validation rows.
+  // New training rows can change the length of the validation samples, but not the metrics of unchanged rows.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
@@ -275,7 +275,10 @@ export function baseFileChange(before: readonly BaseFile[], now: readonly BaseFi
   return added && `${added} is new`;
 }
 
-/** Only an iterator has a first batch. Those of the built-in programs do not depend on the ranks. */
+/**
+ * Whether a resize changes the batch size of the user's own iterator. Only an iterator has a `firstBatch`, and those of
+ * the built-in programs do not depend on the number of ranks.
+ */
 function isOwnIteratorResharded(
   { schedule: was }: JobIdentity,
   { schedule: is, aspects, builtin }: JobIdentity,
@@ -298,7 +301,7 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
   ];
 }
 
-/** A parameter can change what no aspect covers, such as the augmentation or a custom loss. */
+/** Lists the changed parameters, which may affect what no aspect covers, such as augmentation or a custom loss. */
 export function parameterChanges(
   { parameters }: JobIdentity,
   now: JobIdentity,
@@ -313,9 +316,9 @@ export function parameterChanges(
 }
 
 /**
- * A decay that ends with the job depends on its number of updates. If a new batch size changes that, the rest of the
- * decay is spread over the remaining updates. If only the job's length changes, the whole decay is stretched, as in
- * transformers, since a finished job would otherwise continue at its final rate.
+ * Continues a learning rate decay that ends with the job, after the number of updates has changed. If a new batch size
+ * caused that, the rest of the decay is spread over the remaining updates. If only the job's length changed, the whole
+ * decay is stretched, as in transformers, since a finished job would otherwise continue at its final rate.
  */
 function continueDecay(
   before: JobIdentity,

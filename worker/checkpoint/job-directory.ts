@@ -95,7 +95,7 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  // Applies if the listing fails. A brief loss of permissions during a restart must not fail the job permanently.
+  // A guess in case the listing fails. Losing permissions briefly during a restart must not fail the job for good.
   let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;

@@ -26,7 +26,7 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
   const jobs: JobFile[] = [];
   for (const jobUid of await listDirectory(directory, storage)) {
     const job = await readJob(jobDirectory({ directory, jobUid }), storage).catch((error: Error) => {
-      // A shared volume also has directories of other users, and lost+found.
+      // Skip unreadable directories, such as those of other users on a shared volume, and lost+found.
       if (codeOf(error.cause) !== 'EACCES') throw error;
       return undefined;
     });
@@ -60,7 +60,7 @@ export function missingJobMessage(directory: string, { namespace, name }: Pick<J
 
 /**
  * Finds the latest job with the same namespace and name but another UID. Throws StorageError.
- * @param timeMsOf undefined rules a job out. By default, it is the time of its newest checkpoint.
+ * @param timeMsOf returns a job's time, or undefined to skip the job. Default: the time of its newest checkpoint.
  */
 export async function earlierJob(
   directory: string,

@@ -6,9 +6,9 @@ import { listCheckpoints } from './job-directory.ts';
 import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';
 
 export interface StoredJob extends JobFile {
-  /** Its checkpoint.directory. */
+  /** The job's checkpoint.directory. */
   directory: string;
-  /** Its checkpoints and its best model. */
+  /** The job's checkpoints and its best model. */
   files: string[];
 }
 

@@ -4,9 +4,9 @@ import type { HostTensor, Shard, TensorSpec } from '../graph/saved-model.ts';
 import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
- * What a rank can read from a file at once is not always part of one shard: a checksum covers a whole block, and each
- * row of a PyTorch kernel has values of every shard. One rank then reads it, and sends the others their pieces.
- * These travel down a tree, so that a rank connects to only a few others.
+ * The smallest unit that a rank can read may span several shards: a checksum covers a whole block, and each row of a
+ * PyTorch kernel has values of every shard. One rank then reads the unit, and sends the other ranks their pieces.
+ * Pieces travel down a tree, so that a rank connects to only a few others.
  */
 
 /** The ranks from `first` up to, but excluding, `end`. */
@@ -23,7 +23,7 @@ export interface Piece {
   stride: number;
   /** The k of the first element in `data`. */
   offset: number;
-  /** The level of the tree at which the piece is divided next. It is 0 on the rank that has read it. */
+  /** The level of the routing tree at which the piece is split next. It is 0 on the rank that read the piece. */
   depth: number;
   /** The ranks that get the piece. They hold whole copies of the tensor. Default: all. */
   ranks?: RankRange | undefined;
@@ -41,7 +41,7 @@ export interface Peers {
   send: SendPiece;
 }
 
-/** Consecutive elements by default, or the `width` columns from `first` on of a matrix with `stride` columns. */
+/** Creates a piece of consecutive elements, or of `width` columns from `first` on in a matrix of `stride` columns. */
 export function pieceOf(
   name: string,
   data: Floats,
@@ -61,10 +61,10 @@ function within(piece: Piece, range: ElementRange): Piece {
   return { ...piece, offset: start, data: data.subarray(start - offset, end - offset) };
 }
 
-/** Values that are widened at once, and that stay in the cache until their rows are placed. */
+/** Scratch for widening bfloat16, small enough to stay in the CPU cache until its rows are placed. */
 const widened = new Float32Array(2 ** 15);
 
-/** Throws RangeError unless `target` holds all elements of the piece. Only float32 can take values of another type. */
+/** Copies a piece into `target`, which must cover it (or RangeError). Only a float32 target takes another type. */
 export function placePiece(piece: Piece, target: HostTensor): void {
   const { first, width, stride, offset, data } = piece;
   const start = first - rangeOf(target).first;
@@ -84,14 +84,14 @@ export function placePiece(piece: Piece, target: HostTensor): void {
   }
 }
 
-/** The fewest consecutive ranks that hold all values of these tensors. The larger count is a multiple of the others. */
+/** The fewest consecutive ranks that together hold these tensors whole. Smaller shard counts divide the largest. */
 export function ranksPerCopy(tensors: readonly TensorSpec[]): number {
   return tensors.reduce((most, { shard }) => Math.max(most, shard?.count ?? 1), 1);
 }
 
 /** A rank's part in reading the values that a range of ranks needs. */
 export interface ReadingShare {
-  /** Its place among the readers of these ranks. */
+  /** The rank's place among the readers for `ranks`. */
   reader: Shard;
   ranks: RankRange;
 }
@@ -123,7 +123,7 @@ export interface Route {
   depth: number;
 }
 
-/** With 2, a rank would have a third fewer connections, and send a third more bytes. */
+/** The branches at each level of the tree. With 2, a rank has a third fewer connections, but sends a third more. */
 const fanOut = 4;
 
 /**

@@ -23,11 +23,11 @@ export interface CheckpointRequirements {
   jobUid: string;
   /** The state buffer. Names and shapes must match it. Reading overwrites it, even if the checkpoint is corrupt. */
   initial: TrainingState;
-  /** Total steps of the job, which may depend on where it resumes. Later checkpoints are from another configuration. */
+  /** Total steps of the job, which may depend on where it resumes. A checkpoint beyond them is not used. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
   /**
-   * Fills `initial` with the state of step 0, but with `refersToBase` not the weights of the base model. Its frozen
-   * weights replace a corrupt file, if the digests match.
+   * Fills `initial` with the state of step 0, leaving out the base model's weights if `refersToBase`. The frozen
+   * weights of that state replace a corrupt file, if the digests match.
    */
   initialize?: ((refersToBase: boolean) => Promise<unknown>) | undefined;
   /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
@@ -48,7 +48,7 @@ export interface CheckpointSearch {
   skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
-/** The search is retried if files vanish, because a worker of an earlier attempt may still be writing and pruning. */
+/** The most searches. Files can vanish meanwhile, since a worker of an earlier attempt may still be pruning. */
 const maxSearches = 5;
 
 /**
@@ -106,7 +106,7 @@ async function searchOnce(
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
     if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
-    // A prune removes the index first, and then its shards.
+    // Pruning removes the index before its shards, so a missing index means that the checkpoint was pruned.
     skip(file, { ...read, isGone: (await modifiedMs(file.path, storage)) === undefined });
   }
   return { state: undefined, skipped, hasVanishedFiles };
@@ -133,7 +133,7 @@ export async function loadState(
     await Promise.allSettled([own, theirs]);
     return [await own, ...(await theirs)].find(Boolean);
   };
-  // This comes first, because `initialize` also overwrites the trained weights.
+  // Load the frozen weights first, because the fallback, `initialize`, also overwrites the trained weights.
   const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage, peers));
   if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
     return { ok: false, reason: frozenProblem };

@@ -15,7 +15,10 @@ const resultSchema = outcome.extend({
   training: z.string(),
 });
 
-/** A bucket often has the name of its access key. The model's location is kept, because `hayate export` reads it. */
+/**
+ * Redacts secrets, except in the model's location, which `hayate export` reads: a bucket is often named after its
+ * access key.
+ */
 export function redactedReport({ model, ...rest }: FinalReport): FinalReport {
   return { ...new Redactor(process.env).value(rest), ...(model !== undefined && { model }) };
 }
@@ -43,7 +46,7 @@ export async function readFinalReport(
   directory: string,
   storage: Storage,
 ): Promise<Pick<FinalReport, 'model'> | undefined> {
-  // Other fields may be those of another version.
+  // Parse only this field, since another version of Hayate may have written the others.
   const schema = z.object({ final: finalReport.pick({ model: true }) });
   return (await readJson(joinLocation(directory, resultName), schema, storage))?.final;
 }

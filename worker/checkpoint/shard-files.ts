@@ -12,7 +12,7 @@ import { readLayout } from './tensor-file.ts';
 /** A rank's view of the ranks that save a sharded state together. */
 export interface ShardWriters {
   rank: number;
-  /** Reaches the files of rank 0. */
+  /** Access to the storage of rank 0. */
   files: FileAccess;
   /** Resolves to the values of all ranks once all have called it with this channel. Rejects if the attempt ends. */
   allGather: (channel: string, value: string) => Promise<readonly string[]>;
@@ -20,7 +20,7 @@ export interface ShardWriters {
 
 /** What the index needs to know about its tensors. */
 export interface IndexEntries {
-  /** In the order of the tensors. Only rank 0 computes those of the replicated ones. */
+  /** In the order of the tensors. Only rank 0 computes the digests of the replicated tensors. */
   digests: string[];
   shards?: ShardFile[];
 }
@@ -73,7 +73,7 @@ export function entryDigests(
 /** A file with which ranks find out at startup whether they share a volume. */
 export const probeName = 'probe';
 
-/** There is a file for each rank, and a save waits for their removal, also within the grace period of a preemption. */
+/** Removals run concurrently, since each rank has a file and a save waits for them, even during a preemption. */
 const concurrentRemovals = 16;
 
 /**
@@ -85,7 +85,7 @@ export async function removeOrphans(directory: string, storage: Storage): Promis
   const orphans = new Set(
     [...names].filter((name) => {
       const stem = shardFilePattern.exec(name)?.[1];
-      // An attempt saves each step only once, so that index need not be read.
+      // A step's shards are in use if its index exists. It need not be read, as an attempt saves each step once.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));
     }),
   );

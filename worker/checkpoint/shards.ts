@@ -3,9 +3,9 @@ import { elementsOf } from '../engine/tensor.ts';
 import type { Shard, StateTensor, TensorSpec } from '../graph/saved-model.ts';
 
 /*
- * Which elements of the state a rank holds. A tensor is either replicated, or flattened and cut into equal
- * shards. The sharded tensors of a rank have one `Shard`, and its frozen weights have one. On the host and in files, a
- * shard has no padding.
+ * Defines which elements of the state a rank holds. A tensor is either replicated, or flattened and cut into equal
+ * shards. On one rank, all sharded trained tensors have the same `Shard`, and so do all sharded frozen weights. On the
+ * host and in files, a shard has no padding.
  */
 
 /** The elements from `first` up to, but excluding, `end` of a flattened tensor. */

@@ -8,14 +8,16 @@ export interface StateLayout<T extends TensorSpec = TensorSpec> {
   frozen?: readonly T[];
 }
 
-/** Up to this size, a copy is negligible, and hashing takes less time than starting a thread. */
+/**
+ * The largest state that counts as small: copying it is negligible, and hashing it is faster than starting a thread.
+ */
 export const smallStateBytes = 16 << 20;
 
 export function allTensors<T extends TensorSpec>({ tensors, frozen = [] }: StateLayout<T>): T[] {
   return [...tensors, ...frozen];
 }
 
-/** Counts only the part of each tensor that is held. */
+/** The float32 bytes of the tensors. For a sharded tensor, only this rank's shard counts. */
 export function totalBytes(tensors: readonly TensorSpec[]): number {
   return tensors.reduce((sum, tensor) => sum + 4 * heldElements(tensor), 0);
 }

@@ -17,7 +17,7 @@ export const counters = z.object({
    * moved by this many updates, so that the rate does not jump. Absent if 0.
    */
   decayShift: z.number().optional(),
-  /** The streams that a sharded dataset interleaves. They fix its order, so they outlast a change of the ranks. */
+  /** The number of streams that a sharded dataset interleaves. It fixes the order, so it is kept across resizes. */
   dataStreams: z.int().min(1).optional(),
 });
 export type Counters = z.output<typeof counters>;

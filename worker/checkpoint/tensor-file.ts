@@ -23,7 +23,7 @@ interface Block extends ElementRange {
 /** A tensor of an open checkpoint, with any number of shards. */
 export interface StoredTensor extends TensorSpec {
   sha256: string;
-  /** Those of all blocks. */
+  /** The element ranges of all blocks. */
   ranges: () => ElementRange[];
   /** The blocks that overlap a range, in order. Opens only their files. Throws CorruptError or StorageError. */
   blocks: (range: ElementRange) => Promise<Block[]>;
@@ -61,7 +61,7 @@ export function openTensors(
           throw new CorruptError(`shard ${shard.name} lacks ${label}`);
         return split({ ...part, ...held, offset: part.offset, label: `${label} of shard ${shard.name}` }, range);
       };
-      // An export opens all shards, and for hayate export from a volume each request is a process in a small pod.
+      // Open the shards concurrently: an export needs all, and from a volume, each request starts a process in a pod.
       const parts: Block[][] = [];
       await drainConcurrently(shardsOverlapping(shape, shards.length, range), concurrentReads, async (queue) => {
         for (const index of queue) parts[index] = await blocksOf(index);
@@ -106,7 +106,7 @@ function split({ file, label, offset, sha256, ...part }: Block, range: ElementRa
   });
 }
 
-/** Hides the latency of an object store. */
+/** Enough concurrent reads to hide the latency of an object store. */
 const concurrentReads = 8;
 
 /**
@@ -138,7 +138,7 @@ export async function loadTensors(
           const data = target.data.subarray(block.first - range.first, block.end - range.first);
           inner.push({ name: target.name, shape: [data.length], data, block });
           reads.push(() => readBlock(block, data));
-          // The holders take turns. Otherwise the first would read all tensors that are smaller than a block.
+          // The ranks that share a block take turns, or the first would read all tensors that are smaller than a block.
         } else if (holders[source.position % holders.length] === peers!.rank) {
           const read = async () => pieceOf(target.name, await readVerified(block, block), block);
           reads.push(async () => await distribute(await read(), target, peers));

@@ -224,7 +224,7 @@ export class Channels {
     this.#mesh.close();
   }
 
-  /** A process cannot exit while one of its threads is blocked in a socket. */
+  /** Runs on exit, because a process cannot exit while one of its threads is blocked in a socket. */
   readonly #resetConnections = () => {
     this.#mesh.reset();
   };
@@ -281,7 +281,7 @@ export class Channels {
     if (message.kind !== 'failed') return;
     const { code, message: text, blamedRank = rank } = message;
     const original = new AllReduceError(code, text, { blamedRank });
-    // As a lost peer, the blamed rank would be fenced, and the job would restart only to fail again.
+    // Keep the code `nonFinite`. As a lost peer, the blamed rank would be fenced, and the job would restart in vain.
     if (code === 'nonFinite') return this.abort(original);
     // Reports of a lost, timed-out or corrupting rank are forwarded unchanged, even by the blamed rank. Any other
     // failure is treated as the loss of the reporting rank.

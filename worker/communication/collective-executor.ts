@@ -80,7 +80,7 @@ export class CollectiveExecutor {
     const isBfloat16 = plan.buckets[bucket]!.elementBytes === 2;
     if (this.#kernel.sum(address, sources, bytes, isBfloat16)) return;
     const wordsAt = (start: number) => new Uint32Array(memory.buffer, start, bytes / 4);
-    // These bits are NaN as one float32, and as two bfloat16.
+    // This bit pattern is NaN both as one float32 and as two bfloat16.
     if (plan.propagatesNonFinite) return void wordsAt(address).fill(0x7fc0_7fc0);
     // Only the reducing rank sees all inputs, so only it can identify the source of a non-finite value.
     const exponents = isBfloat16 ? [0x7f80_0000, 0x7f80] : [0x7f80_0000];

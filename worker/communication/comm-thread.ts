@@ -80,7 +80,7 @@ function next(): Turn | undefined {
   const urgent = state.waitFor(mostUrgent);
   if (urgent === undefined) return undefined;
   if (isFifo) {
-    // The first search may have passed a bucket just before its submission, and then found a later one.
+    // Search again, since the first search may have missed a bucket that was submitted while it ran.
     const oldest = mostUrgent()!;
     return { work: oldest, slices: slicesLeft(oldest) };
   }

@@ -6,10 +6,7 @@ import { CollectiveExecutor } from './collective-executor.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 import { bucketWords } from './types.ts';
 
-/**
- * Normally the main thread reports a timeout and names the rank. The compute thread times out this much later, as a
- * fallback.
- */
+/** The compute thread's fallback timeout is this much longer than the main thread's, which can name the rank. */
 const graceMs = 5000;
 
 /** Opens the all-reduce on a thread that may block, usually the compute thread. Training starts at `firstStep`. */

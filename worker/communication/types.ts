@@ -75,7 +75,7 @@ export function shardedSentBytes(bucket: Bucket): number {
   return (peers * bucketBytes(bucket)) / bucketRows(bucket);
 }
 
-/** Excludes counts, norms and all-gathers. */
+/** The buckets that hold gradients, and not counts, norms or gathered weights. */
 export function gradientBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ parts }) => parts.length > 0);
 }
@@ -122,7 +122,7 @@ export interface Ranks {
 /** The communication schedule. All ranks must agree on it before the first step. */
 export interface AllReducePlan extends Ranks {
   order: 'Priority' | 'FIFO';
-  /** The next step needs all gradients before it can update any weight, as with clipping by global norm. */
+  /** Set if the next step needs all gradients before it can update any weight, as with clipping by global norm. */
   awaitsAll?: boolean | undefined;
   /** Set if GPUs must reproduce their sums. See schedule/launches.ts. */
   fixedChunkBytes?: number | undefined;
@@ -130,7 +130,7 @@ export interface AllReducePlan extends Ranks {
   chunkBytes: number;
   /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
   sliceBytes?: number;
-  /** On a CPU, a non-finite sum reaches all ranks as NaN instead of failing the all-reduce. On a GPU it always does. */
+  /** If set, a non-finite sum reaches all CPU ranks as NaN instead of failing the all-reduce. GPUs always do this. */
   propagatesNonFinite?: boolean;
   buckets: readonly ScheduledBucket[];
 }

@@ -14,7 +14,7 @@ import { Planner } from './planner.ts';
 import { maxRecomputationLevel } from './recomputation/select.ts';
 import { stepWork } from './step-work.ts';
 
-/* What another job would need or gain: one with other ranks, another batch size or other parameters. */
+/* Estimates what a job would need or gain with other ranks, another batch size or other parameters. */
 
 /**
  * About the smallest world size at which a plan meets the budget, with the same batch per rank and whole pods.
@@ -28,14 +28,14 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const smallest = (await search.smallest()).strategy;
   const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
   const kind = sharding === 'Auto' ? maxSharding : sharding;
-  // The segments of a deep model are short already.
+  // Keep the segments of a model with repeated layers, which are short already.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
     smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
-    // What the communicators of more ranks take from the budget counts towards the peak.
+    // More ranks have larger communicators, which shrink the budget. Count that loss towards the peak.
     const lostBytes = budgetBytes - other.machine.deviceBytes;
     return estimate!.deviceBytes + lostBytes;
   };
@@ -69,7 +69,7 @@ export interface FewerPods {
   pods: number;
   gradientAccumulationSteps: number;
   updateSeconds: number;
-  /** Of a pod. */
+  /** The host memory of a pod. */
   hostBytes: number;
 }
 
@@ -81,7 +81,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
     const stepsFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
-    // Each further step computes at least half as long as the first, which also runs the optimizer.
+    // Skip hopeless sizes: each accumulation step takes at least half as long as the first, which runs the optimizer.
     const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
     if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
     const gradientAccumulationSteps = stepsFactor * steps;
@@ -103,7 +103,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   return best;
 }
 
-/** The job's plan with four bits between pods, if it can run and gains enough over `chosen`. */
+/** The job's plan with 4-bit quantization between pods, if it can run and is sufficiently faster than `chosen`. */
 export async function withInt4(planner: Planner, chosen: Candidate): Promise<Candidate | undefined> {
   const { request, target, machine } = planner;
   if (target.compiler === undefined || request.quantizedBits === 4) return undefined;
@@ -154,7 +154,7 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
 /** The bytes that a frozen weight takes in NF4, with its share of the scales. */
 const nf4Bytes = 0.57;
 
-/** The changes to the program that apply to it, each with about the most that it can save. */
+/** The changes to the program that would save memory, each with about the most that it can save. */
 function modelRemedies(
   { request, target, traces, machine, microBatchObstacle }: Planner,
   smallest: Candidate,

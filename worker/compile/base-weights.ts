@@ -6,8 +6,8 @@ import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts
 import { frozenBaseWeights, isWorthReferring } from '../models/hugging-face/base-model.ts';
 
 /*
- * The frozen weights that checkpoints leave to the base model are not in the state buffer. They go from its files to
- * the device in rounds, through one staging buffer.
+ * Frozen weights that checkpoints only refer to are not in the state buffer. They go from the base model's files to the
+ * device in rounds, through one staging buffer.
  */
 
 /** A frozen weight, or this rank's shard of it, with the type that it has on the device. */
@@ -15,7 +15,7 @@ export interface BaseWeight extends TensorSpec {
   isBfloat16: boolean;
 }
 
-/** The names of the weights that a new job will leave to its base model. */
+/** The names of the weights that a new job will read from its base model instead of storing them in checkpoints. */
 export function expectedBaseWeights({ pretrained }: SavedModel, layout: StateLayout): Set<string> {
   if (pretrained === undefined || !isWorthReferring(pretrained, layout)) return new Set();
   return new Set(frozenBaseWeights(pretrained, layout).map(({ name }) => name));
@@ -24,15 +24,15 @@ export function expectedBaseWeights({ pretrained }: SavedModel, layout: StateLay
 /** Enough to keep eight threads busy, and to make the barriers between the rounds negligible. */
 const roundBytes = 64 << 20;
 
-/** The same on all ranks, and a multiple of 4. */
+/** A weight's size in the staging buffer. It is the same on all ranks, and a multiple of 4. */
 export function stagedBytes({ shape, shard, isBfloat16 }: BaseWeight): number {
   const elements = shard === undefined ? elementsOf(shape) : shardElements(elementsOf(shape), shard.count);
   return 4 * (isBfloat16 ? Math.ceil(elements / 2) : elements);
 }
 
 /**
- * Divides the weights in the same way on all ranks. A round has only replicated weights or only shards, and exceeds
- * `maxBytes` only if it has a single weight.
+ * Divides the weights into rounds, identically on all ranks. A round has only replicated weights or only shards, and
+ * exceeds `maxBytes` only if it has a single weight.
  */
 export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes): BaseWeight[][] {
   return [replicated(weights), sharded(weights)].flatMap((ofKind) => {

@@ -112,14 +112,14 @@ export interface CompiledTraining {
   counts: CountPlan | undefined;
   /** Set if steps with non-finite values are skipped. */
   skipVote: Bucket | undefined;
-  /** Computes the counts. Reading them from an asynchronous engine would drain its queue in every step. */
+  /** The engine for the loss counts. Reading them from an asynchronous engine would drain its queue in every step. */
   countEngine: Engine;
   plan: Plan;
   update: ModelledUpdate;
   machine: Machine;
   /** Set if the plan has a pool on a GPU. */
   memoryAccount: MemoryAccount | undefined;
-  /** Only on rank 0. */
+  /** Set on rank 0 only. */
   rivalry: Rivalry | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
@@ -254,11 +254,11 @@ export function hostBytes(planned: PlannedTraining, worldSize: number): number {
   return stateHostBytes(planned, { ...planned.machine, worldSize }) + stepHostBytes(step, worldSize) + engineBytes;
 }
 
-/** Says so if a pod needs more host memory than its spec states. */
+/** Returns a warning if a pod needs more host memory than its spec states. */
 export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | undefined): string | undefined {
   const { worldSize, ranksPerPod } = planned.machine;
   const neededBytes = ranksPerPod * hostBytes(planned, worldSize);
-  // The allowance for the runtime is generous, so it alone is no reason to warn.
+  // Warn only if the pod is too small even without the generous allowance for the runtime.
   if (neededBytes - ranksPerPod * runtimeBytes[planned.device] <= (pod?.memoryBytes ?? Infinity)) return undefined;
   return (
     `a pod needs about ${formatBytes(neededBytes)} of host memory, but has ${formatBytes(pod!.memoryBytes!)}, ` +

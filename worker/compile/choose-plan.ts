@@ -16,7 +16,7 @@ import type { Planner } from './planner.ts';
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
 interface Choice {
   strategy: Strategy;
-  /** What the pool was sized for, so that every rank gets the one in which the plan was replayed. */
+  /** The peak that the pool was sized for, so that every rank gets the pool size with which the plan was verified. */
   reservedForBytes: number;
   autotuningBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
@@ -35,7 +35,7 @@ interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'au
 
 /**
  * Compiles the best plan that fits the machine.
- * @param store has the choice of rank 0 or of an earlier attempt, which spares the search. It receives a new one.
+ * @param store may hold the choice of rank 0 or of an earlier attempt, which spares the search. A new choice is stored.
  * @throws ConfigurationError if no plan fits, with the smallest budget and what would help
  */
 export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<ChosenPlan> {
@@ -59,7 +59,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) {
-        // A rank must not choose another plan because its own pool is too small. Reserving again reports that.
+        // If only this rank's pool is too small, reserving again reports it. The rank must not choose another plan.
         if (plan.peakBytes > (poolBytes ?? Infinity)) request.reservePool?.(plan.peakBytes);
         return plan;
       }
@@ -76,7 +76,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
   }
 }
 
-/** A plan that fragmentation keeps out of its pool counts as this much above its limit. */
+/** A plan that does not fit its pool due to fragmentation counts as needing this multiple of its limit. */
 const fragmentedExcess = 1.02;
 const maxOverestimate = 1.25;
 
@@ -89,8 +89,8 @@ async function searchAndCompile(
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
-  // An estimate that exceeds the budget a little may be too high, so its plan is compiled. But that takes minutes, and
-  // autotuning a step that exceeds the whole GPU could itself run out of memory.
+  // Compile even if the estimate exceeds the budget a little, since it may be too high. Refuse anything larger:
+  // compiling takes minutes, and autotuning a step that exceeds the GPU could itself run out of memory.
   const estimated = await search.choose(budgetBytes);
   const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
   const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });

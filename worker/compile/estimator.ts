@@ -23,7 +23,7 @@ import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update
 
 /** The figures of one plan that was built. */
 interface Sample {
-  /** The peak of live bytes in each phase. The phases of a deep model grow at different rates. */
+  /** The peak of live bytes in each phase. They are kept apart because they grow with the depth at different rates. */
   peaks: ReadonlyMap<string, number>;
   residentBytes: number;
   /** See `stepHostBytes`. */
@@ -74,7 +74,7 @@ export class Estimator {
     };
   }
 
-  /** What it takes to estimate the time of a strategy on other links. The strategy must apply. */
+  /** The models from which a strategy's time on other links is estimated. The strategy must apply to the model. */
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
   }
@@ -131,7 +131,7 @@ export class Estimator {
     };
   }
 
-  /** The bytes that validation needs besides the resident ones. Many strategies validate alike. */
+  /** The bytes that validation needs besides the resident ones. Cached, since many strategies validate the same way. */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
     const key = JSON.stringify([periods, strategy.microBatches, strategy.lossChunks, gathering]);
@@ -159,15 +159,15 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
 }
 
 /**
- * Two numbers of periods, with the weights that extrapolate from them to the whole model. Both end in the same
- * segments as the whole model. Undefined if they would be no less work.
+ * Two shallow depths, in periods, with the weights that extrapolate from them to the whole model. Both end in the same
+ * segments as the whole model. Undefined if building both would be as much work as building the whole model.
  */
 function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
   const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
   // A cycle is the smallest number of periods that fills whole segments.
   let cycle = 1;
   while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
-  // The first segment is not typical, so there must be a second.
+  // Build at least two segments, because the first is not typical.
   let fewer = repeats.count % cycle;
   while (fewer * repeats.blocks < 2 * segmentBlocks) fewer += cycle;
   const more = fewer + cycle;
@@ -179,7 +179,7 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
   ];
 }
 
-/** A strategy that treats some layers otherwise than the rest, as a weighted sum of strategies that treat all alike. */
+/** Writes a strategy that treats layers differently as a weighted sum of strategies that treat all layers alike. */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
   const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];
@@ -191,9 +191,9 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
 }
 
 /**
- * The peak in each layer's part of each pass. Layers from the repeated ones on are counted from the end, so that a
- * phase has the same name at every depth. The first repeated segment is left out, since a deeper model has a typical
- * one in its place.
+ * The peak memory of each phase, which is one layer's part of one pass. The repeated layers and all later ones are
+ * numbered from the end, so that a phase has the same name at every depth. The first repeated segment is left out,
+ * since a deeper model has a typical segment in its place.
  */
 function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
   const repeats = graph.repeats!;

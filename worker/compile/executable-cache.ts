@@ -87,7 +87,7 @@ function inObjectStore(directory: string, storage: Storage): Entries {
   };
 }
 
-/** Unlike `Storage`, this reads a file consistently while another process replaces it, and records its use. */
+/** Avoids `Storage`, so as to read a file consistently while another process replaces it, and to record its use. */
 function inDirectory(directory: string, maxBytes: number): Entries {
   return {
     async read(file) {
@@ -110,7 +110,7 @@ async function evict(directory: string, maxBytes: number): Promise<void> {
   const entries = await Promise.all(
     names.map(async (name) => {
       const file = path.join(directory, name);
-      // Another process may have renamed or evicted it.
+      // Another process may have renamed or evicted the file.
       const stats = await stat(file).catch(() => undefined);
       return stats === undefined ? [] : [{ file, bytes: stats.size, usedMs: stats.mtimeMs }];
     }),

@@ -19,7 +19,7 @@ export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quan
  */
 export function gradientFormatOf(requested: SearchOptions, graph: Graph, { compiler }: PlanTarget): GradientFormat {
   const { gradientType = 'f32', quantizedBits, sharding, ranks, singleRank } = requested;
-  // Only XLA rounds gradients. `chooseEngine` warns of that.
+  // Only XLA rounds gradients. `chooseEngine` warns if another engine is asked to.
   const mayRound = !singleRank && compiler !== undefined;
   if (quantizedBits === undefined) return { gradientType: mayRound ? gradientType : 'f32', quantizedBits, ignored: [] };
 

@@ -25,11 +25,11 @@ interface State {
   baseWeights: ReadonlySet<string>;
 }
 
-/** The runtime, the state buffer and its copies, and the memory that the weights of the base model pass through. */
+/** The host memory for the runtime, the state buffer and its copies, and the staging of the base model's weights. */
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
   const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
-  // At most two ranks hold the in-memory snapshot, but all pods have the same request.
+  // Every pod counts the in-memory snapshot, since all have the same request, although at most two ranks hold it.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
   // XLA copies what it sends to a GPU into page-locked memory.

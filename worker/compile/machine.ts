@@ -16,7 +16,7 @@ export interface Machine extends Required<PodRanks> {
   precision: EngineSettings['precision'];
   /** The memory budget of a rank, or infinity. */
   deviceBytes: number;
-  /** Of a pod, or infinity. */
+  /** The host memory of a pod, or infinity. */
   hostBytes: number;
   /** Whether the planner may rely on all pods writing to the checkpoint directory. */
   hasSharedStorage: boolean;
@@ -29,13 +29,13 @@ export interface Speeds {
   matmulFlopsPerSecond: number;
   attentionFlopsPerSecond: number;
   memoryBytesPerSecond: number;
-  /** To launch a kernel that is not fused. */
+  /** The time to launch a kernel that is not fused. */
   kernelSeconds: number;
-  /** To launch a segment, including the fusion that is lost at its borders. */
+  /** The time to launch a segment, including the cost of the fusion that is lost at its borders. */
   segmentSeconds: number;
-  /** For a collective of a sharded step. On a CPU, it wakes the channel threads of all ranks, which share the cores. */
+  /** The overhead of a sharded step's collective. On a CPU, it wakes all ranks' channel threads, which share cores. */
   collectiveSeconds: number;
-  /** Between two steps, to load a batch and to report. A GPU computes meanwhile. */
+  /** The time between two steps, for loading a batch and reporting. It is 0 on a GPU, which computes meanwhile. */
   stepSeconds: number;
 }
 
@@ -66,7 +66,7 @@ const gpuLinkEfficiency = 0.82;
 
 /** One core of a 2 GHz Xeon with XLA. Steps of small transformers took 1.1 to 1.3 times the estimate. */
 const core = { flopsPerSecond: 4e10, memoryBytesPerSecond: 4e9 };
-/** More cores add no memory bandwidth. */
+/** Cores beyond this number add no memory bandwidth. */
 const maxCoresForMemory = 8;
 /** The bus bandwidth of a host's loopback device. */
 const loopbackBitsPerSecond = 16e9;
@@ -87,7 +87,7 @@ export function machineOf(
     worldSize,
     ranksPerPod,
     deviceBytes: options.budgetBytes ?? Infinity,
-    // Nodes with GPUs have at least as much host memory as GPU memory.
+    // By default, assume that a node has at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
     // If the user chose `Full`, the operator and the workers check the storage.
     hasSharedStorage: hasSharedStorage || options.sharding === 'Full',

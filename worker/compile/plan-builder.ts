@@ -36,7 +36,7 @@ export interface Traces {
   optimizer: OptimizerOptions;
   training: CapturedTraining;
   evaluation: EvaluationGraph | undefined;
-  /** Those of the training graph. See `layerSignatures`. */
+  /** The signatures of the training graph's layers. See `layerSignatures`. */
   signatures: readonly string[];
   /** The graphs that are derived from each graph, by the JSON of a `Derivation`. Undefined if that does not apply. */
   derived: Map<Graph, Map<string, Graph | undefined>>;
@@ -50,8 +50,8 @@ type Derivation =
 export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
 
 /**
- * Builds the plan of a strategy. Where a method takes `periods`, it builds that of a shallower model, which has only so
- * many periods of the repeated layers. Methods return undefined if the strategy does not apply to the model.
+ * Builds the plan of a strategy. Given `periods`, a method builds a shallower model, with only that many periods of the
+ * repeated layers. Methods return undefined if the strategy does not apply to the model.
  */
 export class PlanBuilder {
   readonly request: PlanRequest;
@@ -114,7 +114,7 @@ export class PlanBuilder {
       : eagerStep(graph, optimizer, options);
   }
 
-  /** Validation takes one micro-batch at a time. Undefined if the program has none. */
+  /** Orders validation, which takes one micro-batch at a time. Undefined if the program has no validation. */
   async orderEvaluation(
     { microBatches, lossChunks }: Strategy,
     { gathers }: OrderedStep,
@@ -142,7 +142,7 @@ export class PlanBuilder {
     };
   }
 
-  /** Whether both the step and validation can be built with so many periods. */
+  /** Whether both the step and validation can be built with this number of periods. */
   canFold(periods: number): boolean {
     const { training, evaluation } = this.traces;
     const graphs = evaluation === undefined ? [training.graph] : [training.graph, evaluation.graph];
@@ -158,7 +158,7 @@ export class PlanBuilder {
     });
     const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
-    // A sharded step accumulates its gradients in their shards.
+    // A sharded step needs no accumulators, since it accumulates its gradients in their shards.
     const accumulates =
       sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
     return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
@@ -167,7 +167,7 @@ export class PlanBuilder {
     });
   }
 
-  /** Undefined if the program has its batch size written into it. */
+  /** Traces the graph of one micro-batch. Undefined if the program hard-codes its batch size. */
   async #ofMicroBatch(
     whole: Graph,
     microBatches: number,
@@ -202,7 +202,7 @@ export class PlanBuilder {
   }
 }
 
-/** The model was traced once already, so a GraphError is due to the new batch size. */
+/** For `catch`: the model was traced once already, so a GraphError means that its batch size is hard-coded. */
 export function ignoreFixedBatchSize(error: unknown): undefined {
   if (!(error instanceof GraphError)) throw error;
 }

@@ -30,17 +30,17 @@ export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxN
   promptLength: number;
 }
 
-/** The cache is in host memory, which the pod's request does not cover beyond its allowance for the runtime. */
+/** Limits the KV cache, which is in host memory and must fit in the pod's allowance for the runtime. */
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
- * A pass reads all weights, however few tokens it has. That takes about as long as computing this many tokens.
- * Gathering sharded weights takes longer still.
+ * Every pass reads all weights, which takes about as long as computing this many tokens. Gathering sharded weights
+ * takes longer still.
  */
 const tokensPerWeightRead = { cpu: 48, gpu: 256 };
 const gatherSlowdown = 64;
 
-/** Infinity if the model's input is not a sequence. */
+/** The sequence length that the model trains on, or Infinity if its input is not a sequence. */
 export function trainedLengthOf({ captured }: CompiledTraining): number {
   return captured.values[captured.feeds[0]?.value ?? -1]?.shape[1] ?? Infinity;
 }
@@ -77,8 +77,9 @@ export async function planDecoder(
 }
 
 /**
- * One graph serves both the prompts and the new tokens, since a second would have to be traced and compiled too. With
- * chunks of C tokens, it runs promptLength / C + maxNewTokens times, and each pass costs a fixed time plus its tokens.
+ * Chooses the fastest chunk length. One graph serves both the prompts and the new tokens, to spare tracing and
+ * compiling a second. With chunks of C tokens, it runs promptLength / C + maxNewTokens times, each at a fixed cost plus
+ * its tokens.
  */
 function fastestShape(
   training: CompiledTraining,
@@ -107,7 +108,7 @@ async function traceDecoding(training: CompiledTraining, { model }: DecodingRequ
   try {
     return await captureDecoding({ ...request, ...options, program, variables: captured.variables }, shape);
   } catch (error) {
-    // The model may have no positions beyond those that it trains on.
+    // A model may not support more positions than it trains on. It then decodes without a cache.
     if (shape.maxLength > trainedLengthOf(training) && isModelError(error)) return undefined;
     throw error;
   }

@@ -43,7 +43,7 @@ export async function traceEvaluation(
   return { graph: withRepeatsOf(trained, graph), metrics };
 }
 
-/** Another forward pass of a model has the equal blocks of its training step. */
+/** Copies the training graph's repeated blocks to `graph`, another forward pass of the same model. */
 export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Graph {
   return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }

@@ -33,10 +33,7 @@ export interface StepOptions {
   sharding?: ShardingKind | undefined;
   /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
-  /**
-   * The element type in which the XLA engine all-reduces gradients, or with sharding sends them between pods. Defaults
-   * to f32.
-   */
+  /** The element type in which XLA all-reduces gradients or, with sharding, sends them between pods. Default: f32. */
   gradientType?: 'f32' | 'bf16';
   /** See `communication.quantization`, and `gradientFormatOf` for where this and `gradientType` apply. */
   quantizedBits?: QuantizedBits | undefined;
@@ -50,20 +47,20 @@ export interface StepOptions {
 /** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
 export interface OrderedStep {
   graph: Graph;
-  /** Those of `graph` that run. */
+  /** The nodes of `graph` that run. */
   nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
   gathers?: WeightGathers | undefined;
-  /** Of one micro-batch. */
+  /** The forward and the recomputed work of one micro-batch. */
   recomputation: RecomputedWork;
   secondsOf: (node: Node, speeds: Speeds) => number;
   /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
-/** For an engine that runs one kernel at a time. */
+/** Orders a step for an engine that runs one kernel at a time. */
 export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
   const { recycling, bucketSizes, maxSkippedSteps, microBatches } = options;
   const graph = withRecomputation(captured, options.recomputation ?? 0, options.forwardSegments);
@@ -108,7 +105,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
   };
 }
 
-/** For an engine that compiles. */
+/** Orders a step for an engine that compiles segments. */
 export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
@@ -121,7 +118,7 @@ export function segmentedStep(
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
-  // A whole working copy is at hand, so keeping a second copy for the backward pass would save no communication.
+  // If a rank has a whole working copy, keeping a second copy for the backward pass would save no communication.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
   // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);

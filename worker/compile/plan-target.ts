@@ -27,7 +27,7 @@ export interface PlanTarget {
   gpu?: GpuModel | undefined;
   /** Undefined for CPUs, and if the memory is unlimited. */
   memory?: GpuMemory | undefined;
-  /** `bytesOf` does not come from the engine. */
+  /** Set if `bytesOf` is an estimate, and not the engine's own figure. */
   isEstimate?: boolean;
 }
 
@@ -61,7 +61,7 @@ export interface PoolSizes {
   poolBytes: number;
 }
 
-/** Opening the GPU compiles a tiny convolution, whose autotuning takes 64 MiB of red zones. */
+/** The smallest pool. Opening the GPU compiles a tiny convolution, whose autotuning takes 64 MiB of red zones. */
 const minPoolBytes = 128 * 2 ** 20;
 
 /**
@@ -82,7 +82,7 @@ export function memoryOptionsOf(
   const budgetBytes = budgetBytesOn(ranks);
   const reservePool = (peakBytes: number, autotuningBytes?: number) => {
     const freeBytes = pool?.freeBytes();
-    // A budget that the user has set is all available to the plan, even if its estimate is too low.
+    // If the user has set a budget, reserve all of it, in case the plan's estimate is too low.
     const plannedBytes = requestedBytes === undefined ? peakBytes : budgetBytes;
     const capacityBytes = capacityOf(memory, ranks, freeBytes);
     const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityBytes, autotuningBytes));
@@ -117,14 +117,14 @@ export function estimatedBytes({ compiler, bytesOf }: PlanTarget): PlanTarget['b
   return () => oncePerNode((node) => estimateSegmentBytes(computationOf(node), gpu));
 }
 
-/** A plan simulates each node for several variants of the step. */
+/** Memoizes `bytesOf`, because a plan simulates each node for several variants of the step. */
 export function oncePerNode(bytesOf: (node: Node) => number): (node: Node) => number {
   const known = new Map<Node, number>();
   return (node) => known.get(node) ?? (known.set(node, bytesOf(node)).get(node) as number);
 }
 
 /**
- * For predictions that compile nothing, as on a machine without the job's engine.
+ * A target for predictions that compile nothing, as on a machine without the job's engine.
  * @param isCompiled whether the job runs on XLA
  * @param gpu by default, a Hopper GPU with unlimited memory
  */

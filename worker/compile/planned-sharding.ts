@@ -24,7 +24,7 @@ export function hasSeveralPods({ worldSize, ranksPerPod = 1 }: PodRanks = { worl
   return worldSize > ranksPerPod;
 }
 
-/** The number of ranks that share one working copy of the weights, which is all that is kept of frozen ones. */
+/** The number of ranks that share one working copy of the weights. Frozen weights exist only in that copy. */
 export function workingShards(kind: ShardingKind, { worldSize, ranksPerPod = 1 }: PodRanks = { worldSize: 1 }): number {
   return { None: 1, Optimizer: 1, Hybrid: ranksPerPod, Full: worldSize }[kind];
 }

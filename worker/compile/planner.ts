@@ -23,7 +23,7 @@ import { microBatchObstacle } from './rewrites/micro-batches.ts';
  * its plan. See choose-plan.ts for how they work together.
  */
 export class Planner {
-  /** With the gradient format that applies, instead of the requested one. */
+  /** The request, with the gradient format that applies instead of the requested one. */
   readonly request: PlanRequest;
   readonly target: PlanTarget;
   readonly traces: Traces;
@@ -35,7 +35,7 @@ export class Planner {
   readonly search: ShardingSearch;
   /** Why micro-batches are ruled out, if they are. */
   readonly microBatchObstacle: string | undefined;
-  /** Messages about the settings that have no effect, or not the requested one. */
+  /** Messages about the settings that are ignored or capped. */
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;
 
@@ -73,7 +73,9 @@ export class Planner {
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
-  /** The planner of the same program and batch per rank with other options, or for a target that traces alike. */
+  /**
+   * A planner for the same program and batch per rank, with other options or another target that gives the same trace.
+   */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
     const { budgetBytes, budgetBytesOn } = this.#requested;

@@ -50,7 +50,7 @@ export interface BuildSummary {
   allReducesEveryStep: boolean;
   /** See `ModelledUpdate`. */
   operations: readonly Operation[];
-  /** Only on rank 0. */
+  /** Set on rank 0 only. */
   rivalry?: Rivalry | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
@@ -64,7 +64,7 @@ export interface BuildSummary {
   optimizer?: Record<string, string>;
   /** The program's `initialWeights`. Only on rank 0, which broadcasts its state, unless weights are sharded. */
   initialWeights?: string;
-  /** What became of the rows of each text dataset. */
+  /** A summary of how the rows of each text dataset became samples. */
   data?: string[];
   /** Set if the program has validation data. */
   monitor?: Monitor;
@@ -73,11 +73,11 @@ export interface BuildSummary {
   hasCallbacks?: boolean;
 }
 
-/** What it takes to tell whether `memory.sharding: Auto` would choose otherwise on another link. */
+/** The data for telling whether `memory.sharding: Auto` would choose another strategy on another link. */
 export interface Rivalry {
   machine: Machine;
   chosen: Contender;
-  /** It shards if `chosen` does not, and the reverse. */
+  /** The best sharded strategy if `chosen` is unsharded, and vice versa. */
   rival: Contender;
 }
 
@@ -86,7 +86,7 @@ export interface Contender {
   terms: readonly WeightedUpdate[];
 }
 
-/** What a worker's compute thread adds. */
+/** The summary with the job's identity, which a worker's compute thread adds. */
 export interface IdentifiedBuild extends BuildSummary {
   identity: JobIdentity;
 }

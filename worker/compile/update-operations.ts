@@ -12,13 +12,13 @@ import type { Plan } from '../memory/plan.ts';
 import type { UpdateTime } from './budget/estimate.ts';
 import type { Machine, Speeds } from './machine.ts';
 
-/** What it takes to predict the time of a plan on any link. */
+/** The data for predicting the time of a plan on any link. */
 export interface ModelledUpdate {
   sharding: ShardingKind;
   buckets: readonly Bucket[];
   /** See `AllReducePlan.awaitsAll`. */
   awaitsAll: boolean;
-  /** Of one optimizer update, at the speeds of the job's `Machine`. */
+  /** The operations of one optimizer update, at the speeds of the job's `Machine`. */
   operations: readonly Operation[];
 }
 
@@ -44,11 +44,11 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }
-  // The output head of a shallow model can hide all communication, even if that of a deep one cannot.
+  // Also bound the wait by the link's time, since a shallow model's head can hide traffic that a deep one's cannot.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
-/** The settings of `communication` that an engine implements. */
+/** The `communication` settings that the engine offers against a slow network. */
 export function remediesOf(isXla: boolean): Remedies {
   return { bfloat16: isXla, int4Bytes: isXla ? quantizedElementBytes(4) : undefined };
 }
@@ -59,11 +59,11 @@ export interface PlannedUpdate {
   buckets: readonly Bucket[];
   /** Steps per update. */
   gradientAccumulationSteps: number;
-  /** A step applies its own gradients, and does not leave them to the next one. */
+  /** Whether a step applies its own gradients, instead of leaving them to the next step. */
   isDrained: boolean;
 }
 
-/** For work of the host, and an eager engine's updates. Only a measurement tells how long they take. */
+/** A placeholder for the time of host work and of an eager engine's updates, which only a measurement can tell. */
 const nominalSeconds = 1e-9;
 
 /** What a rank does in one optimizer update, as `predictUpdate` takes it. */
@@ -75,7 +75,7 @@ export function updateOperations(
   const { graph, plan, buckets, gradientAccumulationSteps: steps, isDrained } = planned;
   const betweenSteps: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds + speeds.stepSeconds };
   const bucketLayers = buckets.map(({ layer }) => layer);
-  // A GPU runs its collectives in place.
+  // A GPU copies nothing, since it runs its collectives in place.
   const copySecondsPerByte = device === 'cpu' ? 2 / speeds.memoryBytesPerSecond : 0;
   const nodeSeconds = graph.nodes.map((node) => secondsOf(node, speeds));
   const operationsOf = (event: Event): Operation[] => {
@@ -107,7 +107,7 @@ export function updateOperations(
   ];
 }
 
-/** Returns undefined if the event continues the current activity. */
+/** The timeline activity of an event, or undefined if the event continues the current activity. */
 export function activityOf(
   event: Event,
   { graph, bucketLayers }: { graph: Graph; bucketLayers: readonly number[] },

@@ -3,7 +3,7 @@ import { ProgramError } from './program-error.ts';
 /** A data source is slow or unreachable. Unlike other errors of `data`, this restarts the job even if it recurs. */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
-  /** A remote service has not answered. The job then retries for as long as that lasts. */
+  /** Set if a remote service does not answer. The job then retries for as long as the outage lasts. */
   readonly isOutage: boolean;
   constructor(
     message: string,

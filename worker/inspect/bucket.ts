@@ -40,7 +40,7 @@ export async function checkBucket(directory: string, variables: Variables): Prom
 
 const endpointOf = (variables: Variables) => variables['AWS_ENDPOINT_URL_S3'] || variables['AWS_ENDPOINT_URL'];
 
-/** The AWS settings of this machine must not apply, because the workers do not have them. */
+/** Uses only the given variables. This machine's AWS settings must not apply, because the workers lack them. */
 function clientConfigOf(variables: Variables): S3ClientConfig {
   const endpoint = endpointOf(variables);
   const sessionToken = variables['AWS_SESSION_TOKEN'];

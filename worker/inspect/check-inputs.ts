@@ -19,7 +19,7 @@ import { initialWeightsSource } from '../program/pretrained.ts';
 export interface InputCheck {
   /** Messages about skipped checks. */
   skipped: readonly string[];
-  /** What became of the rows of each text dataset. */
+  /** A summary of how the rows of each text dataset became samples. */
   data?: readonly DataSummary[];
   /** Names a value of the data that is not finite, if the job may tolerate it. */
   nonFinite?: string;
@@ -62,7 +62,7 @@ export async function checkInputs(
     if (done) throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
     summaries = opened.summaries;
   });
-  // A loss function may mask such values, as it does missing labels.
+  // Non-finite data is an error unless steps may be skipped, or a custom loss may mask it, as for missing labels.
   if (nonFinite !== undefined && !request.skipsSteps && !needsExample(program.loss))
     throw new ProgramError('badBatch', `${nonFinite}; replace the value or remove the sample`);
   const skipped = noBatch === undefined ? [] : [`its data was not checked: ${noBatch}`];

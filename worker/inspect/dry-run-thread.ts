@@ -16,20 +16,20 @@ import { type Validation, validateJob } from './validate.ts';
 
 export type DryRunTask = { kind: 'validate' } | ({ kind: 'plan' } & PlanOptions);
 
-/** By the kind of task. */
+/** The report of each kind of task. */
 export interface DryRunReports {
   validate: Validation;
   plan: Prediction;
 }
 
 export type DryRunResult<Report> = ({ ok: true; report: Report } | { ok: false; problem: string }) & {
-  /** Why an earlier job's model, or one in S3, cannot be read here. The workers may still have it. */
+  /** Why an earlier job's model, or a model in S3, cannot be read here. The workers may still be able to read it. */
   absentModel?: string | undefined;
 };
 
 /**
- * The program function that is running (undefined if none), what takes time, and finally the result. Unlike the
- * console, messages arrive while this thread is busy.
+ * A message to the parent: the running program function (undefined if none), the current slow activity, or the result.
+ * Unlike console output, messages arrive while this thread is busy.
  */
 export type DryRunMessage<Report = unknown> =
   | { running: string | undefined }
@@ -54,7 +54,7 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
-// This thread takes the part of rank 0, because only its environment has the pod's settings for S3.
+// This thread answers in place of rank 0, because only its environment has the pod's settings for S3.
 answerOwnQuestions({
   async describeFolder(name) {
     const folder = await describeFolder(name, earlierModelRequestOf(request));

@@ -9,7 +9,7 @@ import type { Planner } from '../compile/planner.ts';
 import { timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
-/** Memory limits a job whose plan takes this much longer to compute than the fastest plan would. */
+/** A job counts as limited by memory if its plan computes this much longer than the fastest plan would. */
 const minMemorySlowdown = 1.1;
 
 /** Predicts how fast a planned job runs on its machine, and what limits it. */
@@ -27,7 +27,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
   const constants = assumedConstants(link, ranksPerPod, device);
   const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
-  // The estimate of a quantized plan replaces the advice's rule of thumb.
+  // Leave Int4 out of the advice's rough estimates, because `withInt4` plans it properly.
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,

@@ -29,7 +29,7 @@ export type Env = Readonly<Record<string, string | undefined>>;
 export interface DryRunListeners {
   /** Called with the name of a program function when it starts, and with undefined when it returns. */
   onRunning: (part: string | undefined) => void;
-  /** Called with what takes time, such as `planning the step, 3 plans estimated`. */
+  /** Called with the current slow activity, such as `planning the step, 3 plans estimated`. */
   onActivity: (activity: string) => void;
 }
 
@@ -40,7 +40,7 @@ export interface DryRun extends DryRunRequest, DryRunListeners {
 
 export interface LocalJob {
   program: TrainingProgram;
-  /** Of rank 0. */
+  /** The data context of rank 0. */
   context: Omit<DataContext<unknown>, 'tf'>;
 }
 
@@ -71,13 +71,13 @@ export async function openData(run: DryRun, { program, context }: LocalJob): Pro
   });
   run.onRunning(undefined);
   if (data === undefined) return undefined;
-  // Both throw if epochs are counted, but the data has no size.
+  // Both calls throw if the job counts epochs, but the data has no size.
   checkEpochs(program.validation ?? {}, data.samples);
   totalSteps(run.job.spec.training, data.samples);
   return data;
 }
 
-/** What the planner gets on a worker, except for the memory budget. */
+/** The request that the planner gets on a worker, except for the memory budget. */
 export async function planRequestOf(run: DryRun, { program, context }: LocalJob, data: ProgramData | undefined) {
   const { spec } = run.job;
   const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;

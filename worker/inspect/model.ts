@@ -43,7 +43,7 @@ interface RemoteFiles {
   read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
 }
 
-/** Like {@link loadModel}. A small file is fetched once, and of a large one only the ranges that are used. */
+/** Like {@link loadModel}. A small file is fetched whole, once. From a large file, only the needed ranges are. */
 export async function loadRemoteModel(file: string, remote: RemoteFiles, base?: BaseOptions): Promise<CheckpointModel> {
   const small = new Map<string, Uint8Array>();
   const fail = (cause: Error): never => {

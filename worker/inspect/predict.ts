@@ -34,7 +34,7 @@ import {
 import { DryRunError, type PlanOptions, type Prediction } from './prediction.ts';
 import { selectedGpu } from './selected-gpu.ts';
 
-/** What a job is planned for. */
+/** The device that a job is planned for. */
 interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
   target: PlanTarget;
 }
@@ -94,7 +94,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   };
 }
 
-/** Shares its cache with local runs, which then start without compiling. */
+/** Uses the compilation cache of local runs, which then start without compiling. */
 function compileOptions({ job, env, onActivity }: DryRun): CompileOptions {
   return {
     store: openExecutableCache(defaultCacheDirectory(env), (message) => console.error(`${job.name}: ${message}`)),
@@ -116,7 +116,7 @@ function workersDevice({ engine, settings }: WorkersEngine, run: DryRun): Device
   return { settings, engine, target: withMemoryLimit(estimatedTarget(settings, true, gpu), run.env), gpu: described };
 }
 
-/** Compiles for the GPU if the plugin is installed. */
+/** The device for `--gpu`. The plan is compiled for it if the GPU plugin is installed, and estimated otherwise. */
 function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   const settings = xlaSettings({ device: 'gpu', ...job.spec.training });
   const device = { settings, gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed: false } };
@@ -139,7 +139,7 @@ function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
 }
 
 /**
- * For predictions that compile for a GPU that this machine need not have.
+ * A target that compiles for a GPU that this machine need not have.
  * @throws EngineError `engineMissing` if the GPU plugin is not installed
  */
 export function devicelessTarget(settings: EngineSettings, gpu: GpuModel, env: Env): PlanTarget {

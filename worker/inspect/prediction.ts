@@ -45,17 +45,17 @@ export interface Prediction {
   globalBatchSize: number;
   /** Set if the job has training.epochs and its data is on this machine. */
   duration?: { epochs: number; steps: number };
-  /** Unset if they depend on data that is not on this machine. */
+  /** The job's steps. Unset if they depend on data that is not on this machine. */
   steps?: number | undefined;
   settings: EngineSettings;
   /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
   engine: EngineName | undefined;
   /** Set if the job is planned for a GPU other than this machine's. See `SelectedGpu`. */
   gpu?: { name: string; memoryBytes: number; isAssumed: boolean; assumption?: string | undefined };
-  /** Those that training changes. */
+  /** The number of trainable parameters. */
   parameters: number;
   frozenParameters: number;
-  /** Set for a Hugging Face model. The download is unknown if the Hub was not reached. */
+  /** Set for a Hugging Face model. `downloadBytes` is undefined if the Hub was not reached. */
   baseModel?: { downloadBytes: number | undefined; isReferenced: boolean; exportsAdapter: boolean } | undefined;
   layers: number;
   peakBytes: number;
@@ -95,12 +95,12 @@ export interface Prediction {
 export interface Forecast extends UpdateTime {
   gradientAccumulationSteps: number;
   limit: 'computation' | 'memory' | 'network' | 'linksWithinNode';
-  /** Of all network links of a node. */
+  /** The total rate of a node's network links. */
   bitsPerSecond: number;
   isBandwidthAssumed: boolean;
   /** What would speed up a job that waits for the network. */
   advice: string | undefined;
-  /** Set if that would be faster. */
+  /** Set if the job would be faster on fewer pods. */
   fewerPods: FewerPods | undefined;
   /** The job with `communication.quantization: Int4`, if that fits and is much faster. */
   withInt4?: Candidate | undefined;

@@ -7,7 +7,7 @@ import { formatBytes } from '../format.ts';
 
 export interface SelectedGpu {
   gpu: GpuModel;
-  /** Whether the job may get something else. */
+  /** Whether the job may get a different GPU. */
   isAssumed: boolean;
   /** What is assumed, and why. Unset if the job says nothing about its GPU. */
   assumption?: string;
@@ -25,7 +25,7 @@ const requiredAffinity = z.object({
 const machineKey = /\/(instance-type|instance-family|sku-name)$/;
 /** Labels of NVIDIA's GPU feature discovery, GKE, Karpenter and EKS whose values are GPU models. */
 const modelKey = /\/(gpu\.product|gke-accelerator|instance-gpu-name|sku-gpu-name)$|^k8s\.amazonaws\.com\/accelerator$/;
-/** Labels of the same whose values are MiB per GPU. */
+/** Labels from the same sources whose values are MiB per GPU. */
 const memoryKey = /\/(gpu\.memory|instance-gpu-memory)$/;
 
 /** From the lists of GPU machine types of Compute Engine, EC2 and Azure, in that order on each line. */
@@ -48,7 +48,7 @@ const partPattern = /(?:(?<=\dg\.)|(?<=gpu\.product=.*-))(\d+)(?:gb|[QC]$)/;
 const sharedPattern =
   /-SHARED$|^nvidia\.com\/.*\.shared$|sharing-strategy=(?!none)|gpu\.replicas=(?![01]$)|=gr?6f(\.|$)/;
 
-/** CUDA reports up to this much less than the memory in a label. */
+/** CUDA may report less memory than a label states, by up to this fraction. */
 const labelMargin = 0.04;
 
 /**
@@ -91,7 +91,7 @@ export function selectedGpu(workers: Pick<TrainingJobSpec['workers'], 'resourceN
   return { gpu, isAssumed: true, assumption: reasons.join('; ') };
 }
 
-/** A node must meet all requirements of one term. */
+/** The alternative sets of requirements. A node must meet all requirements of at least one term. */
 function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requirement[][] {
   const labels = Object.entries(nodeSelector as object);
   const selected = labels.map(([key, value]) => ({ key, operator: 'In', values: [String(value)] }));
@@ -100,7 +100,7 @@ function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requ
   return required?.nodeSelectorTerms.map((term) => [...selected, ...term.matchExpressions]) ?? [selected];
 }
 
-/** The models that a term allows, and its values that name others. Both are empty if it names no GPU. */
+/** The known models that a term allows, and the values that name unknown ones. Both are empty if it names no GPU. */
 function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown: string[] } {
   const named = term.flatMap(({ key, operator, values }) => {
     const models = values.flatMap((value) => modelsOf(key, value));
@@ -121,7 +121,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   };
 }
 
-/** The models that a node with this label may have. Administrators also name them in labels of their own. */
+/** The models that a node with this label may have. Administrators also name models in labels of their own. */
 function modelsOf(key: string, value: string): GpuModel[] {
   const withNames = (...names: string[]) => gpuModels.filter(({ name }) => names.includes(name));
   if (machineKey.test(key)) {
@@ -143,7 +143,7 @@ function modelsOf(key: string, value: string): GpuModel[] {
   return isOfAzure && model.name === 'h100' ? withNames('h100', 'h100-nvl') : [model];
 }
 
-/** True also if the requirement is not about memory. */
+/** Whether a model's memory meets a requirement. True if the requirement is not about memory. */
 function hasMemory({ memoryBytes }: GpuModel, { key, operator, values }: Requirement): boolean {
   if (!memoryKey.test(key)) return true;
   const ratios = values.map((mebibytes) => memoryBytes / (Number(mebibytes) * 2 ** 20));
@@ -151,7 +151,7 @@ function hasMemory({ memoryBytes }: GpuModel, { key, operator, values }: Require
   return operator !== 'In' || ratios.some((ratio) => Math.abs(ratio - 1) <= labelMargin);
 }
 
-/** Undefined if no requirement gives a lower bound. */
+/** The least GPU memory that the requirements allow. Undefined if none gives a lower bound. */
 function leastMemoryBytes(requirements: readonly Requirement[]): number | undefined {
   const bounds = requirements.filter(({ key, operator }) => memoryKey.test(key) && ['In', 'Gt'].includes(operator));
   const mebibytes = bounds.flatMap(({ values }) => values.map(Number)).filter((value) => value > 0);

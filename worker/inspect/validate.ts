@@ -18,7 +18,7 @@ import {
 import { earlierModelRequestOf } from './prediction.ts';
 
 export interface Validation extends InputCheck {
-  /** Why results depend on how the batch is split, values that are not finite, and settings without an effect. */
+  /** Warnings about results that depend on how the batch is split, non-finite values, and ignored settings. */
   warnings: readonly string[];
 }
 
@@ -41,7 +41,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const request = await planRequestOf(run, job, data);
 
   run.onActivity('tracing the model');
-  // XLA's sizes would take a compilation, and an estimate must not reject a job that the workers could run.
+  // Check the budget only with exact sizes. XLA's take a compilation, and an estimate must not reject a valid job.
   const exact = engine !== undefined && engine.compiler === undefined ? targetOf(engine) : undefined;
   const budget = exact && memoryOptionsOf(memory, exact, request.ranks);
   const planned = await planTraining({ ...request, ...budget }, exact ?? estimatedTarget(settings, true));

@@ -5,7 +5,7 @@
 import { rankNames } from '../format.ts';
 import type { Abort, LinkReport } from './generated/control.ts';
 
-/** The timeout of a probe, which lets TCP send a lost SYN again, and how long rank 0 waits for all reports. */
+/** The timeout of one probe, long enough for TCP to resend a SYN, and how long rank 0 waits for all reports. */
 export const linkCheckMs = { probe: 2500, total: 4000 };
 
 /** What rank 0 knows about a rank. */
@@ -14,15 +14,15 @@ export interface Observed {
   node?: string | undefined;
   /** Number of completed steps. */
   step: number;
-  /** Whether it has missed heartbeats for a good part of their timeout. */
+  /** Whether the rank has missed heartbeats for a good part of their timeout. */
   isSilent: boolean;
-  /** Undefined if it was not asked, or has not answered. */
+  /** Undefined if the rank was not asked to check its links, or has not answered. */
   links?: LinkReport | undefined;
 }
 
 /**
- * Whether a broken link could have caused the failure that `rank` reports. On CPUs, a rank that a peer's timeout has
- * blamed reports itself as lost, and that report may arrive first.
+ * Whether a broken link could have caused the failure that `rank` reports. That includes a rank that reports itself as
+ * lost, as a CPU rank does after a peer's timeout has blamed it, since this report may arrive first.
  */
 export function mayBeOfNetwork({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
@@ -36,14 +36,14 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
   if (fault !== undefined)
     return { ...fault, class: 'networkFailed', message: `${fault.message}. The first error was: ${message}` };
   if (blamedRank !== undefined || cause === 'peerLost') return failure;
-  // A lost node looks like a broken link, and the all-reduce may give up before the heartbeat timeout.
+  // Blame a silent rank. A lost node looks like a broken link if the all-reduce fails before the heartbeat timeout.
   const silent = members.find(({ isSilent }) => isSilent)?.rank;
   if (silent !== undefined && (cause === 'networkFailed' || cause === 'allReduceTimeout')) {
     const text = `rank ${silent} has stopped sending heartbeats, and ${message}`;
     return { class: 'peerLost', blamedRank: silent, message: text };
   }
   if (cause === 'networkFailed') return failure;
-  // Either the others are waiting for a lagging rank, or its own NaN stopped it one step earlier.
+  // Blame a rank that is behind: either the others wait for it, or its own NaN stopped it one step earlier.
   const maxStep = Math.max(...members.map(({ step }) => step));
   const behind = members.filter(({ step }) => step < maxStep).map(({ rank }) => rank);
   if (behind.length === 0) return failure;
@@ -55,7 +55,7 @@ type Fault = Omit<Abort, 'class'>;
 
 const advice = 'check the adapters, cables, switch ports and firewalls';
 
-/** Only the first rank of a worker checks links, so it can stand in for a node that is not known. */
+/** Identifies a node. If the node is unknown, the rank serves, since only a worker's first rank checks links. */
 const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {

@@ -41,7 +41,7 @@ export interface CoordinatorOptions {
   stopStep: () => number;
   /** Makes the early-stopping decision from the global validation metrics after `step`. */
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
-  /** Called before `decide`, if validation has that metric. */
+  /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   /** See {@link StragglerDetector}. */
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
@@ -146,7 +146,7 @@ export class Coordinator {
     return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
   }
 
-  /** Heartbeats report the progress of each rank, so only other work needs a call. */
+  /** Call for progress that no heartbeat reports. The progress in heartbeats restarts the timeout by itself. */
   restartStartupTimeout(): void {
     this.#advances++;
     this.#group = { ...this.#group, startDeadlineMs: this.#options.clock() + this.#group.startupMs };
@@ -243,7 +243,7 @@ export class Coordinator {
     }
   }
 
-  /** Without a message, sends a heartbeat. The losses go first, since a message may make a rank save its curves. */
+  /** Sends `message` to all ranks, or else a heartbeat. New losses go first, as a message may trigger a checkpoint. */
   #broadcast(message?: CoordinatorMessage): void {
     const value = this.#losses.take();
     for (const connection of this.#connections.values()) {
@@ -343,7 +343,7 @@ export class Coordinator {
 
 const encoded = new WeakMap<CoordinatorMessage, Buffer>();
 
-/** Encodes a broadcast once. The peer table has an entry for every rank, and goes to every rank. */
+/** Encodes a broadcast only once, which matters for the peer table: it lists every rank and goes to every rank. */
 function responseSerialize({ body }: { body: CoordinatorMessage }): Buffer {
   const bytes = encoded.get(body) ?? ControlService.join.responseSerialize({ body });
   encoded.set(body, bytes);

@@ -51,10 +51,10 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
 }
 
 const connectMs = 5000;
-/** A serialized executable is a protocol buffer, which has this limit. */
+/** A serialized executable is a protocol buffer, and so cannot be larger than this. */
 export const maxExecutableBytes = 2 ** 31;
 
-/** Above the sum of the limits of a model's small files, in base64. */
+/** Enough for all small files of a model at their size limits, in base64. */
 const maxFolderBytes = 256 << 20;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */

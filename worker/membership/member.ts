@@ -60,15 +60,15 @@ export interface MemberOptions extends DialOptions {
 const maxCharacters = 2048;
 
 /**
- * A rank whose all-reduce fails may be only a victim, so it waits this long for the coordinator to name the cause. That
- * is enough if a peer failed or exited. A silent peer takes the heartbeat timeout, which would delay the restart.
+ * How long a rank whose all-reduce failed waits for the coordinator to name the cause, which may be a peer. This is
+ * enough if a peer failed or exited. Waiting out a silent peer's heartbeat timeout would delay the restart.
  */
 const maxBlameMs = 3000;
 
-/** One rank's side of the control protocol. Call the methods in declaration order. Questions wait for the join. */
+/** One rank's side of the control protocol. Call the methods in declaration order. Requests wait for the join. */
 export class Member {
   readonly #options: MemberOptions;
-  /** Stays pending if the attempt ends first. A thread that got no executable would start to compile in vain. */
+  /** Never rejects, even if the attempt ends, or a thread that waits for an executable would compile it in vain. */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
@@ -243,7 +243,7 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      // Rank 0 may blame a rank by its step, which in a large group is up to 2 s old.
+      // Send the current step first. Rank 0 may blame a rank by its step, which in a large group is up to 2 s old.
       if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));

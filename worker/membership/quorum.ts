@@ -63,14 +63,14 @@ export interface Group {
   mergeConstants: (all: readonly LinkConstants[]) => LinkConstants;
 }
 
-/** Rank 0's record of a member. Messages update it in place, since a copy of all records for each is quadratic. */
+/** Rank 0's record of a member. Messages update it in place, since copying all records each time would be quadratic. */
 interface Joined {
   lastSeenMs: number;
   /** Number of completed steps. */
   step: number;
   startup?: RankStartup | undefined;
   peerInfo?: PeerInfo;
-  /** Whether it has reported a failure, after which it may exit at any time. */
+  /** Whether the rank has reported a failure, after which it may exit at any time. */
   hasFailed?: boolean;
   links?: LinkReport;
 }
@@ -100,7 +100,7 @@ export type QuorumEvent =
   /** A rank requests a stop. No rank can pass `afterStep` before the broadcast reaches it. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
-  /** The `waiting` ranks wait for others: in an all-gather, or for the tokens or executables of rank 0. */
+  /** The `waiting` ranks are blocked by others, in an all-gather or on rank 0's tokens or executables. */
   | { kind: 'tick'; waiting?: readonly number[] }
   /** Rank 0 itself was paused, so missed heartbeats say nothing about its peers. */
   | { kind: 'paused'; ms: number };
@@ -354,7 +354,7 @@ function missingRanks(group: Group, quorum: Quorum): { ranks: number[]; what: st
 /** Aborts the attempt after a member's failure, or first has the links checked. */
 function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowMs: number): Transition {
   const { joined } = quorum;
-  // A suspect that has also stopped sending heartbeats explains the failure, and would not answer.
+  // Skip the link check if the blamed rank is silent. That explains the failure, and the rank would not answer.
   const silentMs = nowMs - (joined.get(failure.blamedRank ?? rank)?.lastSeenMs ?? nowMs);
   const isSilent = silentMs > 3 * heartbeatIntervalMs(group.worldSize, group.heartbeatTimeoutMs);
   if (isSilent || !mayBeOfNetwork(failure, rank)) return conclude(group, quorum, failure, nowMs);
@@ -362,7 +362,7 @@ function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowM
   return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }
 
-/** Later failures are consequences of the first. Only a rank that disappears without a word is a better explanation. */
+/** Waits for the link reports. The first failure remains the cause, unless a rank disappears without reporting one. */
 function diagnose(
   group: Group,
   quorum: Quorum & { phase: 'diagnosing' },
@@ -397,7 +397,6 @@ function abort({ joined }: Quorum, cause: FailureClass, blamedRank: number | und
   return advance({ phase: 'aborted', joined, abort: value }, { $case: 'abort', value });
 }
 
-/** Whether the state is terminal. */
 export function isTerminal({ phase }: Quorum): boolean {
   return phase === 'completed' || phase === 'aborted';
 }

@@ -50,9 +50,9 @@ export class StragglerDetector {
 
 function slowest(window: readonly StepTotals[], minShare: number): Straggler | undefined {
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
-  // The lower median lets the slower of two ranks stand out.
+  // `median` takes the lower of two middle values, which lets the slower of two ranks stand out.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
-  // Data comes first: with a masked loss, peers wait for a slow loader's counts, which looks like compute time.
+  // Check data first: with a masked loss, peers wait for a slow loader's counts, which looks like compute time.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

@@ -19,7 +19,7 @@ export class AttemptRunner {
 
   constructor(context: Context) {
     this.#context = context;
-    // The clock starts with the process.
+    // The startup of the first attempt is timed from the start of the process.
     this.#telemetry = new Telemetry(context, 0);
   }
 
@@ -45,7 +45,7 @@ export class AttemptRunner {
     open.defer(() => retained.control?.close(times.flushMs));
     open.defer(() => resources.disposeAsync());
 
-    /** Set once this rank has survived an attempt. It differs from that of `retained` if the rank has trained since. */
+    /** Set once this rank has survived an attempt. Differs from `retained.saveSnapshot` if it has trained since. */
     let saveSnapshot: Retained['saveSnapshot'];
     const leave = async (termination: Termination | undefined) => {
       const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';
@@ -60,7 +60,7 @@ export class AttemptRunner {
       const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
       const termination = await work(this.#context, attempt, build).catch(terminationOf);
       const isInvited = retained.announcements.latest.attempt > this.current;
-      // tfjs-node's addon is bound to the first thread that loads it.
+      // A tfjs-node rank cannot rejoin, because its addon is bound to the first thread that loads it.
       if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))
         return await leave(termination);
 
@@ -109,7 +109,7 @@ export class AttemptRunner {
   }
 }
 
-/** V8 does not count shared memory, such as the previous all-reduce buffers, and could keep it for hours. */
+/** Frees shared memory, such as the previous all-reduce buffers, which V8 does not count and could keep for hours. */
 function collectGarbage(): void {
   setFlagsFromString('--expose-gc');
   runInNewContext('gc()');

@@ -19,7 +19,7 @@ export interface Resources {
   retained: Retained;
   /** Collects resources for the caller to dispose. */
   open: AsyncDisposableStack;
-  /** Collects what must happen before that, if the process continues with another attempt. */
+  /** Collects the cleanup that must run before `open` is disposed, if the process continues with another attempt. */
   unwind: AsyncDisposableStack;
 }
 
@@ -47,7 +47,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
     startupPlan: new StartupPlanTracker(context.settings.device),
     shardServices: unwind.use(open.use(new DisposableStack())),
   };
-  // The operator may learn of a lost node before the heartbeat timeout. A graceful stop is completed first.
+  // Fail as soon as the operator replaces a peer, which may be before the heartbeat timeout. A graceful stop goes on.
   const failIfReplaced = ({ attempt: announced, rank }: Announcement) => {
     if (announced === context.config.job.attempt || attempt.stop !== undefined) return;
     const message = `rank ${rank} has a new pod in attempt ${announced}`;
@@ -72,7 +72,7 @@ export function reportWarning({ log }: Attempt, group: Group, warning: Warning):
   group.member.warn(warning);
 }
 
-/** Creates the checkpoint writer. Only that of rank 0 reports its progress. */
+/** Creates the checkpoint writer. Only rank 0's writer reports its progress. */
 export function openSaver(attempt: Attempt, directory = checkpointDirectory(attempt)): Saver {
   const { config, log, telemetry } = attempt;
   const saver = new Saver({
@@ -90,7 +90,8 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
   });
-  // The next attempt overwrites the state buffer, and would fence a pending write, which must not wait for a lost peer.
+  // Finish pending writes first, since the next attempt overwrites the state buffer and fences them. Closing the shard
+  // services keeps a write from waiting for a lost peer.
   attempt.unwind.defer(() => {
     attempt.shardServices.dispose();
     return saver.flush();

@@ -23,7 +23,7 @@ export interface Context {
   now: () => Date;
   /** Aborted on SIGTERM. */
   stopping: AbortSignal;
-  /** Unset in tests that report nothing. */
+  /** Undefined in tests that do not report outages. */
   outages?: Outages;
   /** Set if the rank uses NCCL. */
   fabric?: Fabric;
@@ -39,7 +39,7 @@ export const times = {
   connectMs: 120_000,
   /** Delay before rank 0 of a new group calls the workers that have not found it in DNS. */
   announceAfterMs: 1000,
-  /** Delay before a worker of a new group that has not joined tests whom it can reach. */
+  /** Delay before a worker that has not joined its new group tests which peers it can reach. */
   callNeighborAfterMs: 5000,
   /** Delay before logging that rank 0 or another peer is unreachable. */
   warnAfterMs: 30_000,
@@ -49,7 +49,7 @@ export const times = {
   rootCauseTimeoutMs: 700,
   /** How long rank 0 waits at the end, so that its last message reaches all members. */
   flushMs: 500,
-  /** How long rank 0 waits for the program's callbacks after training, and before it recovers or exits early. */
+  /** How long rank 0 waits for the program's callbacks when training has finished, and when it was interrupted. */
   callbacksFinishedMs: 30_000,
   callbacksInterruptedMs: 1000,
   /** The end of the pod's grace period that is reserved for writing the termination message. */

@@ -2,14 +2,14 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 
-/** Longer than one request to S3 or DNS takes to fail, so that an outage is over only if nothing retries any more. */
+/** How long a failure counts as an outage. It exceeds one failing S3 or DNS request, so retries keep it current. */
 const outageValidMs = 60_000;
-/** The operator asks every 5 to 15 s. */
+/** How long a rank counts as polled. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
 const probeIntervalMs = 10_000;
 const probeValidMs = 25_000;
 
-/** The shared services that a rank waits for, which it reports to the operator. */
+/** Tracks the outages of the shared services that a rank waits for, and reports them to the operator. */
 export class Outages {
   readonly #clock: () => number;
   readonly #failures = new Map<Outage['service'], { message: string; atMs: number }>();

@@ -39,7 +39,7 @@ export async function withNewestSnapshot(
   if (stored !== undefined) checkResumable(context, { ...counters, identity: stored }, identity);
   if (await isBestModelLost(context, counters)) {
     log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
-    // Training from a checkpoint writes it again. Without one, all progress would be lost.
+    // Resume from the checkpoint, so that training writes the best model again. Without one, keep the snapshot.
     if (restored.state.step > 0 && restored.otherJob === undefined) return restored;
   }
 
@@ -83,7 +83,7 @@ export async function saveSnapshot(
   if (snapshot === undefined) return;
   const storage = jobStorage(context);
   const location = { directory: checkpointDirectory(context), jobUid: config.job.uid };
-  // A rank that does not share the volume of rank 0 sees no attempt.
+  // A rank that does not share rank 0's volume finds no attempt directory, and so saves nothing.
   const attempts = await listAttempts(location, storage);
   const isStored = (await listCheckpoints(location, storage)).some(({ step }) => step >= snapshot.step);
   if (attempts.length === 0 || isStored || (await isBestModelLost(context, snapshot))) return;
@@ -107,11 +107,11 @@ export async function saveSnapshot(
   await Promise.race([failed.promise, saver.flush()]);
 }
 
-/** A checkpoint is written after the best model that it refers to, but a snapshot does not wait for that write. */
+/** Whether a snapshot's best model was never stored. Unlike a checkpoint, a snapshot does not wait for that write. */
 async function isBestModelLost(context: Context, { step, earlyStopping }: StateMetadata): Promise<boolean> {
-  // Resuming repeats the validation of the snapshot's own step.
+  // A best model from the snapshot's own step is not lost, because resuming repeats that validation.
   if (earlyStopping === undefined || earlyStopping.best.step === step) return false;
-  // The model of validation.onStart is not always stored, and training from a checkpoint would not write it.
+  // A best model from validation.onStart does not count: it is not always stored, and resuming would not write it.
   if (earlyStopping.best.step === 0) return false;
   const storage = jobStorage(context);
   const best = await inspectBestModel(

@@ -51,7 +51,7 @@ export function terminationOf(error: unknown): Termination {
   if (error instanceof NonFiniteError) return { ...named('nonFinite', error.code, error), step: error.step };
   if (error instanceof MembershipError) {
     const { code, blamedRank, rootClass } = error;
-    // The operator avoids the node of a worker that reports this reason.
+    // With the reason `linkDown`, the operator avoids the node of the reporting worker.
     const reason = code === 'networkFailed' && blamedRank !== undefined ? linkDown : code;
     return { ...named(code, reason, error), ...(rootClass && { rootClass }) };
   }
@@ -77,7 +77,7 @@ export function mayBeSecondary(termination: Termination, rank: number): boolean 
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
-/** Follows an attempt's plan until it has proven to fit, so that the operator can retry with a smaller one. */
+/** Tracks an attempt's memory plan until it has proven to fit, so that the operator can retry with a smaller one. */
 export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
@@ -103,9 +103,9 @@ export class StartupPlanTracker {
     this.#steps += 1;
   }
 
-  /** Adds the plan if the engine ran out of memory with it. The JavaScript heap does not depend on the budget. */
+  /** Adds the plan's sizes if the engine ran out of memory. A full JavaScript heap is unrelated to the plan. */
   attachTo(termination: Termination): Termination {
-    // The first update overlaps with the step after it, so only that step has run all of the plan.
+    // The whole plan has run only one step after the first update, because that update overlaps with the next step.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };
@@ -124,7 +124,7 @@ export const finished: Termination = { class: 'done', reason: 'Finished', messag
 
 /** Encodes the termination message, truncating its text to fit 4 KiB. `last` is rank 0's last report. */
 export function terminationText(termination: Termination, rank: number, last?: WorkerReport): string {
-  // Many metrics or long weight names can exceed the size limit.
+  // Drop details from a long report, since many metrics or long weight names can exceed the size limit.
   const isLong = Buffer.byteLength(JSON.stringify(last ?? {})) > maxTerminationBytes / 2;
   const warnings = last?.warnings
     ?.slice(0, 4)

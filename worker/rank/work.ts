@@ -146,7 +146,7 @@ function noticeHandler(attempt: Attempt, group: Group, tokens: JobTokens): (noti
   };
 }
 
-/** On SIGTERM, requests a common stop step. Fails the rank and resolves when the grace period is about to expire. */
+/** On SIGTERM, requests a common stop step. Shortly before the grace period ends, fails the rank and resolves. */
 function stopOnSigterm({ config, stopping, failure, open }: Attempt, { member }: Group): Promise<void> {
   const gracePeriodEnd = Promise.withResolvers<void>();
   const expire = () => {
@@ -183,7 +183,7 @@ async function train(
   else if (agreed.steps > 0) log.info(`nothing to train: all ${state.step} steps are already complete`);
   attempt.validations.begin(built.monitor, state.earlyStopping);
   telemetry.started(built, { plan, constants }, state.step, agreed, rank0);
-  // A sharded rank can neither finish an update alone nor hold the whole state, so recovery uses the checkpoint.
+  // Only unsharded jobs take snapshots. A sharded rank can neither finish an update alone nor hold the whole state.
   if (built.sharding === 'None' && retained.snapshots && !isFinished) {
     compute.keepSnapshots(retained.snapshots.bufferFor(state));
     const { snapshots } = retained;
@@ -265,7 +265,7 @@ async function finish(
   // The state after a stop stays valid if a peer is killed, so only the grace period limits that write.
   if (stopped) await Promise.race([save(), gracePeriodEnd]);
   else if (shards !== undefined && !isFinished) {
-    // Shards are saved together, so before the final barrier.
+    // All ranks write their shards together, so they must save before the final barrier.
     const digests = await failure.race(shards.allGather('digest', weightsDigest));
     if (digests.every((digest) => digest === weightsDigest)) await failure.race(save());
   }

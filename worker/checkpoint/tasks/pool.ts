@@ -7,11 +7,11 @@ import type { ReadableFile } from '../file.ts';
 import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 
-/** Eight threads hash faster than most storage writes. */
+/** Enough threads to hash faster than most storage writes. */
 const maxThreads = 8;
 const minBytesPerThread = 256 << 20;
 const idleTimeoutMs = 5000;
-/** S3 reads this much in concurrent requests. */
+/** The size of one read while hashing a file. S3 splits a read of this size into concurrent requests. */
 const hashedBytes = 32 << 20;
 
 type TaskThread = Thread<{ task: Task; tensor: PackedTensor }, unknown>;
@@ -51,7 +51,7 @@ export function poolFor(bytes: number): { run: RunTask; threads: number } {
   return { run: run as RunTask, threads };
 }
 
-/** Below this, a task takes less time than its messages. */
+/** A smaller task runs on the calling thread, since messaging the pool would take longer. */
 const minTaskBytes = 1 << 20;
 
 /** Runs a task on a part of a tensor, on the pool if the part is large and in shared memory. */
@@ -62,7 +62,7 @@ export function runOnValues<T extends Task>(task: T, data: Floats): Promise<Task
 
 const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
 
-/** Lends at least `bytes` of shared memory. V8 does not count it, so a new buffer for each file would pile up. */
+/** Lends a reused shared buffer of at least `bytes`. New ones would pile up, as V8 does not count shared memory. */
 export function borrowShared(bytes: number): { buffer: SharedArrayBuffer } & Disposable {
   const spare = spareBuffers.pop()?.deref();
   const buffer = spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(Math.max(chunkBytes, bytes));
@@ -87,7 +87,7 @@ export async function hashFile(file: ReadableFile, onRead: (bytes: number) => vo
 }
 
 /**
- * Yields the results of `work` in order, with up to `count` calls in progress. A call has its `slot`, from 0 to
+ * Yields the results of `work` in order, with up to `count` calls in progress. Each call owns a `slot`, from 0 to
  * `count - 1`, until the result after its own is requested. No call outlives the generator.
  */
 export async function* mapInOrder<T, R>(
@@ -100,7 +100,7 @@ export async function* mapInOrder<T, R>(
   try {
     for (const item of items) {
       const result = work(item, started++ % count);
-      // Its error is thrown in its turn.
+      // A rejection is thrown later, when this result is yielded.
       result.catch(() => {});
       pending.push(result);
       if (pending.length === count) yield await pending.shift()!;
@@ -112,8 +112,8 @@ export async function* mapInOrder<T, R>(
 }
 
 /**
- * Calls `drain` `count` times with one queue, which ends early if a call throws. No call outlives this one, because
- * the caller may then load something else into the same tensors.
+ * Runs `count` concurrent calls of `drain` on one queue, which ends early if a call throws. Waits for all calls even
+ * then, because the caller may go on to load something else into the same tensors.
  */
 export async function drainConcurrently<T>(
   items: readonly T[],

@@ -38,7 +38,7 @@ export interface Conversion {
   values: Floats;
   /** See {@link transposeMatrix}. */
   transposes?: { rows: number; window?: number } | undefined;
-  /** The start of the tensor then gets the words of NF4. */
+  /** If set, the values are quantized, and their NF4 words are written to the start of the tensor. */
   quantizes?: boolean;
 }
 
@@ -50,11 +50,11 @@ interface Rounding {
 }
 
 export interface TaskResults {
-  /** Of each block, in hexadecimal and concatenated. */
+  /** The SHA-256 of each block, in hexadecimal and concatenated. */
   sha256: string;
-  /** Of each block, separated by commas. */
+  /** The CRC-32 of each block, separated by commas. */
   crc32: string;
-  /** In hexadecimal, if `isLast`. */
+  /** The file's digest in hexadecimal, if `isLast`. */
   hashFile: string | undefined;
   addLowRank: undefined;
   roundToNf4: undefined;
@@ -143,10 +143,10 @@ function cast(values: Floats, target: Floats): void {
   else target.set(values);
 }
 
-/** New memory for each call would cost more in page faults than the conversion does. */
+/** Reused, because new memory for each call would cost more in page faults than the conversion does. */
 let scratch = new WeakRef(new ArrayBuffer());
 
-/** The result is valid until the next call. */
+/** Converts `values` to the type of `target`. The result is valid until the next call. */
 function inTypeOf(target: Floats, values: Floats): Floats {
   if (values.BYTES_PER_ELEMENT === target.BYTES_PER_ELEMENT) return values;
   const spare = scratch.deref();

@@ -114,7 +114,7 @@ export function tlsChannel(
   ];
 }
 
-/** gRPC reports both TLS and network failures as UNAVAILABLE, so only the text tells them apart. */
+/** Explains a failed call by its text, since gRPC reports both TLS and network failures as UNAVAILABLE. */
 export function describeCallError({ details, message }: grpc.ServiceError): string {
   return describeTlsError(details || message);
 }

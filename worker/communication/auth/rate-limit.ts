@@ -2,7 +2,7 @@ import { BlockList } from 'node:net';
 
 const maxConnectionsPerSecond = 128;
 
-/** A full accept queue drops SYN packets, and each retransmission costs a probe at least a second. */
+/** Large, because a full accept queue drops SYN packets, and each retransmission costs a probe at least a second. */
 export const listenBacklog = 4096;
 
 /**

@@ -17,7 +17,7 @@ function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllR
   const { collective, shards, elements, elementBytes = 4 } = bucket;
   if (worldSize === 1 || elements === 0) return 0;
   if (shards !== undefined) return shardedSentBytes(bucket);
-  // NCCL does not tell which algorithm it chose. These are the bytes of a ring, by which it defines bus bandwidth.
+  // NCCL does not report its algorithm, so count the bytes of a ring, as its definition of bus bandwidth does.
   if (collective === 'nccl') return (2 * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
   const shape = { elements, chunkElements: elements, rank, worldSize, ranksPerHost };
   const program = programOf(collective, shape);

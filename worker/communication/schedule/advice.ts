@@ -3,9 +3,9 @@ import type { Bucket } from '../types.ts';
 import { type AllReduceInputs, planAllReduce } from './plan.ts';
 import { computeSecondsOf, type Operation, predictUpdate, scaled } from './predict-step.ts';
 
-/** A job that waits for a larger share of its time is bound by the network. */
+/** A job is bound by the network if it waits for more than this share of its time. */
 export const maxWaitedShare = 0.25;
-/** A smaller gain in throughput is within the error of a prediction. */
+/** The smallest gain in throughput that counts. A smaller one is within the error of a prediction. */
 const minSpeedup = 1.1;
 
 /** Quantization changes the result, so it is recommended only for a larger gain. */
@@ -13,7 +13,7 @@ export const minQuantizationSpeedup = 1.25;
 
 /** The settings that the advice may recommend. */
 export interface Remedies {
-  /** The engine can send gradients in bfloat16. */
+  /** Whether the engine can send gradients in bfloat16. */
   bfloat16: boolean;
   /** The bytes per value with `quantization: Int4`, if the engine implements it. */
   int4Bytes?: number | undefined;
@@ -41,7 +41,7 @@ export function networkAdvice(
     return isQuantized ? 1 : seconds / predict({ buckets: smaller }).seconds;
   };
   const passes = operations.filter(({ kind }) => kind === 'forward' || kind === 'backward');
-  // Only the buffers of `Full` share memory between pods, because it crosses the network in every micro-batch.
+  // `Full` crosses the network in every micro-batch. Only its buffers between pods share a memory region.
   const crossesOnce = !buckets.some(({ level, region }) => level === 'betweenPods' && region !== undefined);
   const faster = {
     ...constants,

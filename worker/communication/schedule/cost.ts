@@ -68,7 +68,7 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
       reduction +
       (sentBytes * 8 * ranks.ranksPerHost) / nodeBitsPerSecond(constants, ranks)
     );
-  // Between nodes, NCCL's measured times say nothing about the link within one.
+  // If NCCL was measured across nodes, its times say nothing about the link within a node.
   const isUnknown = allReduceTimes !== undefined && ranks.worldSize > ranks.ranksPerHost;
   const beta = localBetaSecondsPerByte ?? (isUnknown ? 8 / nvlinkBitsPerSecond : betaSecondsPerByte);
   return 2 * (shards - 1) * overheadSeconds + reduction + sentBytes * beta;
@@ -77,21 +77,21 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
 /** The bus bandwidth of 8 H100 (NVIDIA/nccl-tests#212). */
 export const nvlinkBitsPerSecond = 2960e9;
 
-/** The rate of all links of a node. NCCL's bus bandwidth is that already, while ranks on CPUs measure their share. */
+/** The total rate of a node's links. NCCL's bus bandwidth is that total, while each CPU rank measures its share. */
 export function nodeBitsPerSecond({ betaSecondsPerByte, allReduceTimes }: LinkConstants, { ranksPerHost }: Ranks) {
   return (8 * (allReduceTimes ? 1 : ranksPerHost)) / betaSecondsPerByte;
 }
 
 export interface Link {
-  /** Of all network links of a node. */
+  /** The total rate of a node's network links. */
   bitsPerSecond: number;
-  /** Within a node. Defaults to NVLink. */
+  /** The rate within a node. Defaults to NVLink's. */
   localBitsPerSecond?: number | undefined;
   /** Defaults to 50 µs. */
   latencySeconds?: number | undefined;
 }
 
-/** The constants of a link that is not measured. Messages and reductions cost what workers measure on Linux. */
+/** The constants of a link that is not measured. Message and reduction costs are typical measurements on Linux. */
 export function assumedConstants(link: Link, ranksPerHost: number, device: 'cpu' | 'gpu'): LinkConstants {
   return {
     alphaSeconds: link.latencySeconds ?? 50e-6,

@@ -18,7 +18,7 @@ export interface Launch {
 type Sized = Pick<Bucket, 'id' | 'elements' | 'elementBytes'>;
 
 export interface LaunchInputs {
-  /** In the order in which the next forward pass needs them. `readySeconds` may count from any moment. */
+  /** In the order in which the next forward pass needs them. `readySeconds` may have any origin. */
   buckets: readonly (Sized & { readySeconds: number })[];
   /** Duration of an all-reduce. It must not decrease with size. */
   secondsOf: (bytes: number) => number;
@@ -66,15 +66,15 @@ export function smallChunkBytes(secondsOf: LaunchInputs['secondsOf']): number {
 }
 
 /**
- * NCCL's order of summation depends on where a collective begins and ends. To reproduce a run, buckets are therefore
- * cut at multiples of this size, which depends on no measurement. The launch order does not affect the sums.
+ * The chunk size of a deterministic run. NCCL's order of summation depends on where a collective begins and ends, so
+ * buckets are cut at multiples of this size, which depends on no measurement. Launch order does not affect the sums.
  */
 export function fixedChunkBytes(buckets: readonly Sized[]): number {
   const totalBytes = buckets.reduce((sum, bucket) => sum + bucketBytes(bucket), 0);
   return Math.max(8 << 20, Math.ceil(totalBytes / 64 / alignmentBytes) * alignmentBytes);
 }
 
-/** Priority cannot help if the next step needs all gradients at once. Buckets then launch as they become ready. */
+/** Whether buckets launch by priority. If the next step needs all gradients at once, they launch when ready instead. */
 export function usesPriority({ order, awaitsAll }: Pick<AllReducePlan, 'order' | 'awaitsAll'>): boolean {
   return order === 'Priority' && awaitsAll !== true;
 }

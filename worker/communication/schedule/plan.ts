@@ -17,7 +17,7 @@ export interface AllReduceInputs {
   awaitsAll?: boolean | undefined;
   /** Defaults to `cpu`. GPUs use NCCL, and ignore the settings of algorithms, messages and threads. */
   device?: 'cpu' | 'gpu';
-  /** CPUs always are. */
+  /** Whether GPUs must reproduce their sums. CPUs always do. */
   deterministic?: boolean | undefined;
   /**
    * Maximum message size. The default depends on link bandwidth. It must be a multiple of 64 and at most 512 KiB,
@@ -32,8 +32,7 @@ export interface AllReduceInputs {
 }
 
 /**
- * Large messages cost less CPU per byte, but reduction cannot start until the first one arrives, which takes long on a
- * slow link.
+ * The message size. Large messages cost less CPU per byte, but on a slow link they delay the start of the reduction.
  */
 function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return betaSecondsPerByte < 4e-9 ? 256 << 10 : 128 << 10;

@@ -20,7 +20,7 @@ export interface PredictedBucket {
 }
 
 export interface PredictedStep {
-  /** Of all operations. */
+  /** The duration of all operations. */
   seconds: number;
   /** Exposed communication, included in `seconds`. */
   waitedSeconds: number;
@@ -86,13 +86,13 @@ export function predictUpdate(
     };
   };
   const first = simulate(0);
-  // A sharded step may have all-gathers in flight when its backward pass begins.
+  // Simulate a sharded step twice, since it may have all-gathers in flight when its backward pass begins.
   return plan.buckets.some(({ phase }) => phase !== undefined) ? simulate(first.seconds) : first;
 }
 
 /**
- * The order in which the link serves the buckets of a backward pass, which waits for none of them. GPUs plan it ahead
- * (launches.ts). On CPUs, a more urgent bucket preempts another between slices (routes.ts).
+ * The order in which the link serves the buckets of a backward pass, which never waits for them. GPUs plan the order
+ * ahead (launches.ts). On CPUs, a more urgent bucket preempts another between slices (routes.ts).
  */
 function priorityOrder(operations: readonly Operation[], plan: AllReducePlan, constants: LinkConstants): TimedLaunch[] {
   let now = 0;

@@ -53,7 +53,7 @@ export function planRoutes(
     const isLocal = level === 'withinPod' && localChannels > 0;
     const [first, usable] = isLocal ? [0, localChannels] : [localChannels, channels - localChannels];
     const parallel = Math.min(usable, Math.ceil(bytes / minParallelSliceBytes));
-    // Nothing preempts the collectives of a sharded step.
+    // Nothing preempts the collectives of a sharded step, so they are sliced only to use several channels.
     const count = level === undefined ? Math.max(Math.ceil(bytes / sliceBytes), parallel) : parallel;
     const rowWords = elements / bucketRows(bucket);
     const slices = chunks(0, rowWords, Math.ceil(rowWords / count / 16) * 16);

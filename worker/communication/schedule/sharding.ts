@@ -7,7 +7,7 @@ import { alignment, type Bucket, type Level } from '../types.ts';
  * place in their pods. Its bucket is a matrix with one row for each of them, so all ranks run the same code.
  */
 
-/** The buckets in which the ranks of a sharded step agree. */
+/** The ids of the buckets through which the ranks of a sharded step make common decisions. */
 export interface Votes {
   /** Tells all ranks that rank 0 needs a checkpoint. */
   checkpointVote: number;
@@ -19,7 +19,7 @@ export function shardElements(elements: number, shards: number): number {
   return Math.ceil(elements / shards);
 }
 
-/** The length of a bucket's rows, of which its parts use `columns`. */
+/** The aligned length of a bucket's rows, if its parts take `columns` elements of each. */
 export function rowElements(columns: number): number {
   return alignment * Math.max(1, Math.ceil(columns / alignment));
 }
@@ -37,7 +37,7 @@ export function withVotes(buckets: readonly Bucket[]): Bucket[] {
   return [...buckets, ...votes.map((vote) => ({ ...vote, holdsCounts: true }))];
 }
 
-/** Undefined unless `buckets` come from {@link withVotes}. */
+/** The vote buckets of a sharded step. Undefined unless `buckets` come from {@link withVotes}. */
 export function shardingOf(buckets: readonly Bucket[]): Votes | undefined {
   if (buckets[0]?.phase === undefined) return undefined;
   const checkpointVote = buckets.findIndex(({ holdsCounts }) => holdsCounts);

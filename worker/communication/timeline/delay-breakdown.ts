@@ -15,7 +15,7 @@ export interface DelayBreakdown {
     straggler: number;
     /** The link was slower than during calibration. */
     slowLink: number;
-    /** Only in a sharded step, which waited for its all-gathers and reduce-scatters. */
+    /** The time that a sharded step waited for its all-gathers and reduce-scatters. Unset for other steps. */
     sharding?: number;
     /** Unattributed time, such as message latency, bucketing and CPU contention. */
     other: number;
@@ -26,7 +26,7 @@ export interface DelayBreakdown {
 export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
   const seconds = recordedSeconds(step);
   if (isSharded(timeline)) {
-    // The link's lower bound covers only all-reduces, so that of a sharded step is its compute time.
+    // Use the compute time as a sharded step's lower bound, since the link's bound covers only all-reduces.
     const copies = secondsIn(step, ['markReady']);
     const sharding = secondsIn(step, ['wait']);
     const causes = { copies, straggler: 0, slowLink: 0, sharding, other: 0 };

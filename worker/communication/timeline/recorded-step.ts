@@ -95,8 +95,8 @@ export function recordedSeconds({ intervals }: RecordedStep): number {
 }
 
 /**
- * Replaces the estimated times of an update's operations by those of recorded steps. Operations with the same activity
- * and layer share the mean of its time. Those that accumulate take as long as their like in the recorded passes.
+ * Replaces the estimated times of an update's operations with those of recorded steps. Operations with the same
+ * activity and layer share its mean recorded time. Accumulation steps are scaled like the recorded passes.
  */
 export function withMeasuredTimes(operations: readonly Operation[], steps: readonly RecordedStep[]): Operation[] {
   const keyOf = ({ kind, layer }: Pick<Interval, 'kind' | 'layer'>) => `${kind} ${layer}`;
@@ -126,7 +126,7 @@ export function bucketLabel(timeline: Timeline, bucket: number): string {
   const { buckets, layers } = timeline;
   const { layer: first, phase } = buckets[bucket]!;
   if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
-  // The gradients of a quantized step are divided between all-to-alls and reduce-scatters.
+  // Treat all-to-alls and reduce-scatters as one kind, since a quantized step divides its gradients between them.
   const sendsWeights = phase === 'all-gather';
   const later = buckets.filter((other) => other.layer > first && (other.phase === 'all-gather') === sendsWeights);
   const next = Math.min(layers.length + 1, ...later.map(({ layer }) => layer));

@@ -48,7 +48,7 @@ export async function acceptHandshake(stream: Duplex, key: Buffer, listenerRank:
   return hello;
 }
 
-/** gRPC streams have no address, and need none: a relay cannot read or modify TLS traffic. */
+/** Identifies the listener. A gRPC stream has no address, and needs none: a relay cannot read or modify TLS traffic. */
 function target(rank: number, address = '', port = 0): Buffer {
   // A dual-stack listener sees IPv4-mapped addresses, and IPv6 zone IDs differ between hosts.
   return Buffer.from(JSON.stringify([rank, address.replace(/^::ffff:|%.*$/g, ''), port]));
@@ -65,7 +65,7 @@ function verify(actual: Buffer, expected: Buffer): void {
   );
 }
 
-/** The ends take turns, so surplus bytes are a protocol violation. */
+/** Reads exactly `bytes`. The two ends take turns, so surplus bytes are a protocol violation. */
 async function readMessage(stream: Duplex, bytes: number): Promise<Buffer> {
   const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
   let received = Buffer.alloc(0);

@@ -225,7 +225,7 @@ export class Mesh {
   }
 }
 
-/** Waits until the peer acknowledges a connection. During a flood, it may have evicted the connection instead. */
+/** Waits until the peer acknowledges a connection. During a connection flood, the peer may have evicted it instead. */
 async function accepted(link: Link): Promise<void> {
   const response = await Promise.race([link.next(), sleep(handshakeTimeoutMs, undefined, { ref: false })]);
   if (response?.kind === 'accepted') return;

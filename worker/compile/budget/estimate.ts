@@ -20,9 +20,9 @@ export interface Estimate extends UpdateTime {
   deviceBytes: number;
   /** The part of `deviceBytes` that is always in use: weights, optimizer state and the buffers of collectives. */
   residentBytes: number;
-  /** Of a pod. */
+  /** The host memory of a pod. */
   hostBytes: number;
-  /** Weights that are sharded across pods are too large to be saved through rank 0. */
+  /** Set if weights are sharded across pods, which makes them too large to be saved through rank 0. */
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
@@ -48,8 +48,8 @@ export function unmetConstraints(estimate: Estimate, machine: Machine): Constrai
 }
 
 /**
- * Whether a job can start. It may start with too little host memory, and gets a warning: a memory request is no limit,
- * and the estimate includes a generous allowance for the runtime.
+ * Whether a job can start. Too little host memory only causes a warning, because a memory request is not a limit, and
+ * the estimate includes a generous allowance for the runtime.
  */
 export function canRun(estimate: Estimate, machine: Machine): boolean {
   return unmetConstraints(estimate, machine).every((constraint) => constraint === 'hostMemory');
@@ -59,7 +59,7 @@ export function canRun(estimate: Estimate, machine: Machine): boolean {
 const minShardingSpeedup = 1.1;
 /** Times that differ by a smaller factor count as equal. */
 export const timeResolution = 1.02;
-/** So do amounts of host memory. */
+/** Amounts of host memory that differ by a smaller factor count as equal. */
 const hostResolution = 1.1;
 
 /**
@@ -87,7 +87,7 @@ export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean 
   return a.computeSeconds < b.computeSeconds;
 }
 
-/** The time that a change adds to an update. Computation counts in full even if a slow link hides it; see rule 3. */
+/** The time that a change adds to an update. Added computation counts in full; see rule 3 of {@link isBetter}. */
 export function addedSeconds(before: UpdateTime, after: UpdateTime): number {
   return after.computeSeconds - before.computeSeconds + Math.max(0, after.exposedSeconds - before.exposedSeconds);
 }

@@ -2,7 +2,7 @@ const maxRanks = 4096;
 
 /**
  * The smallest world size whose peak is within the budget, or undefined if there is none. Above one pod, only whole
- * pods count. Each peak takes a plan, so this interpolates: from 2 ranks on, peaks are nearly linear in 1 / world size.
+ * pods count. Each peak needs a plan, so this interpolates: from 2 ranks on, peaks are nearly linear in 1 / ranks.
  */
 export async function smallestWorldSize(
   peakAt: (worldSize: number) => Promise<number>,

@@ -2,9 +2,9 @@ import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
-/** Compiling takes up to minutes, so the last attempt uses the smallest strategy. */
+/** The most plans that are compiled, since each can take minutes. The last attempt uses the smallest strategy. */
 const maxAttempts = 4;
-/** Each retry aims this much lower than the error of the last estimate requires. */
+/** Each retry lowers its target by this further fraction, beyond correcting for the last estimate's error. */
 const retryMargin = 0.01;
 
 /**

@@ -1,5 +1,5 @@
 const maxSize = 2 ** 20;
-/** An interpolation this close to a traced size is not verified. */
+/** An interpolated size within this fraction of a traced size is not verified. */
 const trustedRange = 0.2;
 
 /**
@@ -21,7 +21,7 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    // The first slope is too steep: it includes weight gradients, which do not depend on the size.
+    // Never trust the first slope. It is too steep, since it includes weight gradients, which do not grow with size.
     if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
       return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };

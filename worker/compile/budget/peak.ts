@@ -24,7 +24,7 @@ export function withAllocatorMargin(plannedBytes: number, device: Footprint['dev
   return plannedBytes + Math.ceil(Math.max(marginShare * plannedBytes, Math.min(plannedBytes, unsplitBytes)));
 }
 
-/** Of the buffers on which collectives run. Those of one region share their memory. */
+/** The bytes of the buffers on which collectives run. Buffers in the same region share their memory. */
 export function communicationBytes({ residents = [], values }: Graph): number {
   const buffers = residents.flatMap((resident) => (resident.kind === 'gradients' ? [resident] : []));
   const regions = Map.groupBy(buffers, (buffer) => buffer.region ?? buffer).values();

@@ -21,7 +21,9 @@ interface ReplayedJob {
 /** The peak bytes that each node of a graph allocates. */
 type BytesOf = (graph: Graph) => (node: Node) => number;
 
-/** What a rank requests at its start, in a first and a later update, and in a validation before and after them. */
+/**
+ * A rank's allocations and releases during its start, a first and a later update, and a validation before and after.
+ */
 export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: BytesOf): MemoryRequest[] {
   // Resident tensors are allocated first and never freed, so they leave no holes.
   const resident: MemoryRequest = { id: 'resident', bytes: plan.baseBytes };
@@ -54,10 +56,10 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
   });
 }
 
-/** The replay is only a model of the allocator, so a plan must not need all of its pool. */
+/** The share of its pool that a plan must leave unused, because the replay only models the allocator. */
 const spareShare = 0.01;
 
-/** Whether the requests fit a pool, and also one without its spare share. Best fit is not monotonic in the size. */
+/** Whether the requests fit the pool both with and without its spare share. Best fit can fail in the larger pool. */
 export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);
 }

@@ -8,7 +8,7 @@ export interface Decision {
   fastest: Candidate;
   /** The choice by the estimates alone. */
   estimated: Candidate;
-  /** The choice once plans were compiled. */
+  /** The final choice, after plans were compiled. */
   chosen: Candidate;
 }
 
@@ -33,7 +33,7 @@ function goalOf({ budgetBytes, limitBytes, fastest, estimated, chosen }: Decisio
   return `fit the plan into its pool of ${formatBytes(limitBytes)}, ${poolAdvice}`;
 }
 
-/** For a plan that is within the budget, but so far above its estimate that it exceeds the pool. */
+/** Describes a plan that is within the budget, but so far above its estimate that it exceeds the pool. */
 export function describeSmallPool(peakBytes: number, poolBytes: number): string {
   return `the smallest plan needs ${formatBytes(peakBytes)}, more than its pool of ${formatBytes(poolBytes)}, ${poolAdvice}`;
 }
@@ -49,16 +49,16 @@ export interface Refusal {
   budgetBytes: number;
   /** The largest budget that a GPU allows, or infinity. */
   capacityBytes: number;
-  /** Whether HAYATE_GPU_MEMORY_LIMIT_MIB sets that. */
+  /** Whether `capacityBytes` comes from HAYATE_GPU_MEMORY_LIMIT_MIB. */
   isLimited?: boolean;
   isEstimate: boolean;
   remedies: readonly Remedy[];
 }
 
-/** If no change is enough alone, those are named that save at least this share of what is missing. */
+/** If no remedy suffices alone, the message combines those that save at least this share of the missing bytes. */
 const minPartialSaving = 0.1;
 
-/** Names the remedies that can make the job fit, and no others. */
+/** Says that no plan fits, and names only the remedies that can make the job fit. */
 export function describeRefusal(refusal: Refusal): string {
   const { smallest, budgetBytes, capacityBytes, isLimited, isEstimate, remedies } = refusal;
   const { deviceBytes, residentBytes } = smallest;

@@ -13,7 +13,7 @@ import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
 
-/** A dimension that is set here is fixed. */
+/** Setting a dimension of the strategy here fixes it, so that the search does not vary it. */
 export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
   /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
@@ -21,10 +21,12 @@ export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
   lossChunks?: number | undefined;
 }
 
-/** More chunks or micro-batches would save little, and slow down planning and compilation. */
+/** The most loss chunks or micro-batches. More would save little, and slow down planning and compilation. */
 export const maxParts = 32;
 export const maxForwardSegments = 64;
-/** A sharded step holds the whole weights and gradients of a few segments, so few segments would save no memory. */
+/**
+ * A sharded step needs this many segments to save memory, since it holds a few segments' whole weights and gradients.
+ */
 const minShardedSegments = 16;
 /** A deep model may have segments of up to this many times their default size, if it keeps at least eight. */
 const maxCoarsening = 4;
@@ -85,7 +87,7 @@ function doubling(first: number, max: number): number[] {
   return first > max ? [] : [first, ...doubling(2 * first, max)];
 }
 
-/** See `SearchSpace` for their order. */
+/** The numbers of forward segments to search, in the order that `SearchSpace` describes. */
 function segmentCounts({ repeats }: Graph, fastest: number): number[] {
   if (repeats === undefined) return doubling(fastest, maxForwardSegments);
   const stride = blocksPerSegment(repeats, fastest);
@@ -97,7 +99,7 @@ function segmentCounts({ repeats }: Graph, fastest: number): number[] {
 function allowedShardings({ sharding = 'Auto', ranks, quantizedBits }: SearchOptions, graph: Graph): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
-  // Weights that stay whole return in float32, so sharding would save no bytes.
+  // If no weight can be sharded, sharding saves no traffic, because whole weights are gathered in float32.
   if (shardableWeights(graph, true).size === 0) return ['None'];
   const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
   const withWorkingCopy: ShardingKind[] = hasTwoLevels ? ['Optimizer', 'Hybrid'] : ['Optimizer'];

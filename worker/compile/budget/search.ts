@@ -3,8 +3,8 @@ import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimat
 import type { Strategy } from './strategy.ts';
 
 /**
- * The values of each dimension, starting with the fastest. `forwardSegments` may end with values below its first: with
- * recomputation, fewer segments have fewer borders, whose activations must be kept.
+ * The values of each dimension, starting with the fastest. `forwardSegments` may end with values below its first,
+ * because fewer segments have fewer borders at which recomputation must keep activations.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
@@ -13,11 +13,11 @@ export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefi
 
 type Dimension = Exclude<keyof Strategy, 'sharding'>;
 
-/** A move must lower the peak by this fraction. Less is within the error of the estimates. */
+/** A move must lower the peak by this fraction. A smaller saving is within the error of the estimates. */
 const minSaving = 0.005;
-/** The first value of a dimension may cost memory, for example for an accumulator, which only later ones recover. */
+/** How many values a move tries. The nearest may cost memory, e.g. for an accumulator, that only the next recovers. */
 const lookahead = 2;
-/** Recomputing and gathering again need cuts, which a small model does not have by default. */
+/** The fewest segments for recomputing activations or gathering weights again. A small model's default is lower. */
 const minRecomputedSegments = 4;
 /** The resolution of the recomputation level. */
 const stepsPerLevel = 8;
@@ -66,7 +66,7 @@ export class StrategySearch {
       if (isBetter(candidate, best, machine)) best = candidate;
       return true;
     };
-    // The last move may save more than necessary, or make earlier ones unnecessary.
+    // Refine the result: the last move may save more than necessary, or make earlier moves unnecessary.
     for (const { strategy, deviceBytes } of await this.#moves(previous)) {
       let low = 0;
       let high = deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation;
@@ -105,7 +105,7 @@ export class StrategySearch {
     for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
       if (candidate === undefined || candidate.deviceBytes <= (1 - minSaving) * deviceBytes) return candidate;
-      // The peak is not in the loss.
+      // If chunking changes nothing, the peak is not in the loss, and more chunks cannot help.
       if (dimension === 'lossChunks' && candidate.deviceBytes === deviceBytes) break;
     }
     return undefined;

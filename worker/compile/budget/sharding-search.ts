@@ -6,21 +6,21 @@ import type { Strategy } from './strategy.ts';
 /** One value of `memory.sharding` that the planner may choose. */
 export interface ShardingOption {
   space: SearchSpace;
-  /** Of a rank's weights and optimizer state. No plan needs less. */
+  /** The bytes of a rank's weights and optimizer state, which are a lower bound for any plan. */
   stateBytes: number;
 }
 
 /** The cost model, as the search uses it. */
 export interface CostModel {
   estimate: EstimateStrategy;
-  /** The time of an update if the network between nodes is as fast as any. The strategy must apply. */
+  /** The time of an update on a very fast network between nodes. The strategy must apply to the model. */
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
-/** The share of its budget that a plan for a GPU leaves free if that costs next to no time. */
+/** The share of its budget that a GPU plan leaves free, if doing so costs almost no time. */
 const headroomShare = 0.1;
 
-/** Searches the strategies of each sharding on its own, since each has another best way to save the remaining bytes. */
+/** Searches the strategies of each kind of sharding separately, since the best way to save more memory differs. */
 export class ShardingSearch {
   readonly spaces: readonly SearchSpace[];
   readonly #options: readonly (ShardingOption & { search: StrategySearch })[];
@@ -38,15 +38,15 @@ export class ShardingSearch {
     this.#machine = machine;
   }
 
-  /** Set if there is nothing to search for: no budget, and only one sharding. */
+  /** The only strategy, if there is nothing to search for: no budget, and only one kind of sharding. */
   get onlyStrategy(): Strategy | undefined {
     const needsSearch = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
     return needsSearch ? undefined : fastestStrategy(this.spaces[0]!);
   }
 
   /**
-   * The best candidate found within a budget, by {@link isBetter}, or the smallest if none is within it. On a GPU,
-   * where the peak is only a prediction, one with headroom replaces it if it is as fast.
+   * The best candidate found within a budget, by {@link isBetter}, or the smallest if none fits. On a GPU, the peak is
+   * only a prediction, so an equally fast candidate with headroom is preferred.
    */
   async choose(budgetBytes: number): Promise<Candidate> {
     const best = await this.#bestWithin(budgetBytes, () => true);
@@ -57,7 +57,7 @@ export class ShardingSearch {
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
   }
 
-  /** Sharding costs a job its in-memory snapshots, and sharding across pods makes even validation use the network. */
+  /** Whether `candidate` loses in-memory snapshots, makes validation use the network, or needs too much host memory. */
   #hasDrawback(candidate: Candidate, best: Candidate): boolean {
     const startsSharding = candidate.strategy.sharding !== 'None' && best.strategy.sharding === 'None';
     const startsShardingAcrossPods = candidate.needsSharedStorage && !best.needsSharedStorage;
@@ -65,7 +65,7 @@ export class ShardingSearch {
     return startsSharding || startsShardingAcrossPods || exceedsHost;
   }
 
-  /** A slow network hides computation, and the job's may be faster than assumed, so the times on both must agree. */
+  /** Compares on the assumed network and on a fast one, because a slow network hides extra computation. */
   async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
     if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
     const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);
@@ -82,19 +82,19 @@ export class ShardingSearch {
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
-      // Saving memory takes time, so the search is futile if even the fastest strategy would lose.
+      // Saving memory takes time, so search only if the fastest strategy could win by fitting.
       const bestCase = { ...fastest, deviceBytes: 0 };
       if (improves(bestCase)) {
         const candidate = await search.choose(budgetBytes);
         if (improves(candidate)) best = candidate;
       }
-      // Sharding more only adds all-gathers.
+      // If this sharding's fastest strategy fits, stop: more sharding would only add all-gathers.
       if (fastest.strategy.sharding !== 'None' && unmetConstraints(fastest, machine).length === 0) break;
     }
     return best;
   }
 
-  /** The best candidate that shards if `chosen` does not, and the reverse. Undefined if it does not fit. */
+  /** The best sharded candidate if the given strategy is unsharded, and vice versa. Undefined if it does not fit. */
   async rivalOf({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
     const isUnsharded = sharding === 'None';
     const other = this.#options.find(({ space }) => space.sharding.includes('None') !== isUnsharded);

@@ -2,9 +2,9 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 
 /** The ways in which a step trades time for memory. None changes its result beyond rounding. */
 export interface Strategy {
-  /** The level of activation recomputation. See recomputation/select.ts. */
+  /** The level of activation checkpointing (also called gradient checkpointing). See recomputation/select.ts. */
   recomputation: number;
-  /** Only one segment's activations are recomputed at a time, so shorter segments can lower the peak. */
+  /** The number of forward segments. Shorter ones can lower the peak, since one segment is recomputed at a time. */
   forwardSegments: number;
   lossChunks: number;
   microBatches: number;

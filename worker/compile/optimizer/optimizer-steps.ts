@@ -78,7 +78,7 @@ export function mayDecay(
   { name, shape }: Pick<Variable, 'name' | 'shape'>,
 ): boolean {
   const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
-  // The biases of experts are a stack of vectors.
+  // The biases of experts count as vectors, although they are stacked in a matrix.
   if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
   return !except.some((pattern) => matches(pattern, name));
 }

@@ -49,7 +49,9 @@ export class UpdateSchedule {
   }
 }
 
-/** Without a count of the updates before `start`, their windows are taken to have the same size. */
+/**
+ * The number of updates after `steps` steps. If `start` has no count, its windows are assumed to have the same size.
+ */
 export function updatesAfter(steps: number, start: Start, windowSteps: number): number {
   return (start.updates ?? Math.ceil(start.step / windowSteps)) + Math.ceil((steps - start.step) / windowSteps);
 }

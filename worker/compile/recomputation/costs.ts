@@ -6,10 +6,10 @@ import { macCount, nodeCost } from '../../graph/cost-model.ts';
 import { type Graph, inputsOf, isView, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
-/** What a kernel does, whatever it runs on. */
+/** The work of a kernel, independent of the device. */
 export interface KernelWork {
   flops: number;
-  /** Of memory traffic. */
+  /** The memory traffic. */
   bytes: number;
   /** A fused kernel needs no launch of its own. */
   kind: 'attention' | 'fused' | 'other';
@@ -19,8 +19,8 @@ export interface Costs {
   bytesOf: (id: ValueId) => number;
   workOf: (node: Node) => KernelWork;
   /**
-   * Ranks nodes for recomputation, in bytes of memory traffic that take as long. It does not depend on the machine, so
-   * a recomputation level means the same everywhere.
+   * A node's time, expressed as the bytes of memory traffic that take as long. It ranks nodes for recomputation, and is
+   * independent of the machine, so that a recomputation level means the same everywhere.
    */
   timeOf: (node: Node) => number;
 }
@@ -40,7 +40,7 @@ export function eagerCosts(graph: Graph): Costs {
   return { bytesOf, workOf, timeOf: (node) => (isView(graph, node) ? 0 : nodeCost(graph, node)) };
 }
 
-/** A fusible kernel is nearly free, unless its output must be stored. */
+/** The costs for an engine that compiles. A fusible kernel is nearly free, unless its output must be stored. */
 export function compiledCosts(
   graph: Graph,
   types: readonly ElementType[],
@@ -82,7 +82,7 @@ export function compiledCosts(
 
 /**
  * The work of a segment that copies tensors, or of the updates in any segment.
- * @param traffic the bytes that it moves for each that it writes
+ * @param traffic the bytes moved per byte written
  */
 export function writingWork({ calls, values, results, updates }: Computation, traffic: number): KernelWork {
   const rows = new Map(calls.flatMap(({ inputs, outputs }) => ('row' in inputs ? [[outputs[0], inputs['row']]] : [])));

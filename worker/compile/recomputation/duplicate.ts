@@ -5,8 +5,8 @@ import { eagerCosts } from './costs.ts';
 import { selectRecomputed } from './select.ts';
 
 /**
- * Recomputation for eager engines: copies forward nodes to just before their first use in the backward pass. A copy
- * samples the same random numbers again, and assigns no variable. See {@link selectRecomputed} for `level`.
+ * Activation checkpointing for eager engines: copies forward nodes to just before their first use in the backward pass.
+ * A copy samples the same random numbers again, and assigns no variable. See {@link selectRecomputed} for `level`.
  */
 export function withRecomputation(graph: Graph, level: number, forwardSegments: number | undefined): Graph {
   if (level === 0) return graph;

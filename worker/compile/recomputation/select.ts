@@ -3,7 +3,7 @@ import type { Partition } from '../../graph/partition.ts';
 import type { Costs } from './costs.ts';
 import { type Edge, minCut } from './min-cut.ts';
 
-/** By recomputation level: the time that saving one byte is worth. The last level recomputes whatever saves memory. */
+/** The time that saving one byte is worth, by recomputation level. The last level recomputes whatever saves memory. */
 const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
 
 export const maxRecomputationLevel = prices.length - 1;
@@ -19,8 +19,8 @@ interface Selection {
 }
 
 /**
- * Selective activation recomputation: the forward nodes that the backward pass runs again. In each segment they
- * minimize recomputation time + price × saved bytes, which is a minimum cut (He and Yu, 2023, "Transcending
+ * Selective activation checkpointing: chooses the forward nodes that the backward pass runs again. In each segment, it
+ * minimizes recomputation time + price × saved bytes, which is a minimum cut (He and Yu, 2023, "Transcending
  * Runtime-Memory Tradeoffs in Checkpointing by being Fusion Aware"). Equal segments get equal selections.
  * @param level from 0 to {@link maxRecomputationLevel}. At 2.25, the first quarter of the segments, whose activations
  *   live longest, use level 3 and the others level 2.
@@ -32,7 +32,7 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
   const candidates = selection.graph.nodes.filter(
     (node) =>
       (segmentOf[node.id] as number) < middle &&
-      // At a near tie, a second top k could choose other experts than the forward pass did.
+      // Never recompute a top k: at a near tie, it could choose other experts than the forward pass did.
       node.kernel !== 'TopK' &&
       !selection.inlined.has(node) &&
       !node.outputs.some((id) => uses.pinned.has(id)),
@@ -49,7 +49,7 @@ interface Uses {
   /** The stored values that a node reads, directly or through inlined nodes. */
   readsOf: (node: Node) => readonly ValueId[];
   readInBackward: ReadonlySet<ValueId>;
-  /** Includes the inputs of all segments, which bounds a recomputation to one segment. */
+  /** Values that are never recomputed. They include all segments' inputs, which limits recomputation to one segment. */
   pinned: ReadonlySet<ValueId>;
 }
 
@@ -73,7 +73,7 @@ function findUses({ graph, partition: { segmentOf }, inlined, pinned: given }: S
   return { readsOf, readInBackward, pinned };
 }
 
-/** On the source side of the cut are the values that the backward pass needs and the nodes that it recomputes. */
+/** Solves the minimum cut. Its source side has the values that the backward pass needs and the nodes to recompute. */
 function cheapestSelection(nodes: readonly Node[], uses: Uses, { bytesOf, timeOf }: Costs, price: number): Node[] {
   const source = -1;
   const sink = -2;

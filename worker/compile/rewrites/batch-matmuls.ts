@@ -3,9 +3,9 @@ import { elementsOf } from '../../engine/tensor.ts';
 import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { GraphEditor, type Origin } from './graph-editor.ts';
 
-/** With fewer steps, the concatenations cost as many kernel launches as batching saves. */
+/** The fewest time steps to batch. With fewer, concatenating costs as many kernel launches as batching saves. */
 const minSteps = 3;
-/** A step with more rows saturates the device by itself, and batching would only keep its operands alive longer. */
+/** A time step with more rows is not batched: it saturates the device, and its operands would only live longer. */
 const maxStepRows = 2048;
 
 /**
@@ -157,7 +157,7 @@ class Batcher {
   }
 
   #batchAddN(node: Node): void {
-    // Dropout adds zeros to the gradient of the first step, which would make it differ from the others.
+    // Drop the zeros that dropout adds to the first time step's gradient, which would make it differ from the others.
     const nonzero = listOf(node).filter((id) => !isZeros(this.#editor.producer(id)));
     if (nonzero.length === 0) return;
     // The backward pass lists the last time step first.
@@ -187,7 +187,7 @@ class Batcher {
     });
   }
 
-  /** Equal for terms that can be merged: reductions over rows, and concatenations of them, as for a split weight. */
+  /** A key that is equal for mergeable terms: reductions over rows, and their concatenations, as for a split weight. */
   #termKind(id: ValueId): string | undefined {
     const node = this.#editor.producer(id);
     if (node === undefined) return undefined;

@@ -146,7 +146,7 @@ function emitChunk(
   }
 }
 
-/** Within a chunk, logits are a matrix. */
+/** The attributes and output shape of a node within one chunk, where the logits are a matrix. */
 function chunkSignature(node: Node, combination: Combination, whole: readonly number[], rows: number) {
   const { attrs } = node;
   if (combination === 'mean') return { attrs, shape: whole };
@@ -158,8 +158,8 @@ function chunkSignature(node: Node, combination: Combination, whole: readonly nu
 }
 
 /**
- * A compiler would merge or interleave the chunks. This maps the first slice of each chunk to the results of the
- * previous one, which must be complete before the slice is used.
+ * Maps the first slice of each chunk to the results of the previous chunk, which must be complete before the slice is
+ * used. Without these barriers, a compiler would merge or interleave the chunks.
  */
 export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
   const chunks = [

@@ -23,7 +23,7 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
 
   // The layers after the gap read from the last period that is kept.
   const standIns = new Map<ValueId, ValueId>();
-  // That period gets its gradients from where the model's last period got them.
+  // The last kept period gets its gradients from where the model's last period got them.
   const twins = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);

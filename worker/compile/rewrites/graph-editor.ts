@@ -27,7 +27,7 @@ export class GraphEditor {
     return aliasOf === undefined ? id : this.root(aliasOf);
   }
 
-  /** Looks through reshapes. */
+  /** The node that produces a value, looking through reshapes. */
   producer(id: ValueId): Node | undefined {
     return this.#producers.get(this.root(id));
   }

@@ -43,7 +43,7 @@ export function lossAccumulatorOf({ variables }: Graph): Variable {
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;
-  // A loss scale already divides by the count of the whole batch.
+  // Scale a loss scale up by `count`, because it already divides by the count of the whole batch.
   const scales = new Map(
     graph.feeds.flatMap(({ part, value }) => (part === 'lossScale' ? [[value, editor.input([])]] : [])),
   );

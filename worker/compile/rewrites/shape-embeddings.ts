@@ -1,7 +1,7 @@
 import { type Graph, inputsOf } from '../../graph/graph.ts';
 
 /**
- * An embedding gathers flat rows, and reshapes them. This makes the gather itself return that shape. The first of a
+ * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The first of a
  * model's equal layers then has the same parameters as the others, and shares their executables.
  */
 export function shapeEmbeddings(graph: Graph): Graph {

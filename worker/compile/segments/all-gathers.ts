@@ -78,7 +78,7 @@ interface TimedStage {
 
 /** A {@link TimedStage.wave}: the stage runs at the start of the step, however late its weights are needed. */
 const startOfStep = -1;
-/** A {@link TimedStage.precedence} below all others, which count waves and so are at least 0. */
+/** The lowest {@link TimedStage.precedence}. All others count waves, and so are at least 0. */
 const firstInWave = -1;
 
 /**
@@ -153,7 +153,7 @@ export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
 
-/** The stages of one use of a group. They define those of its weights that the outliner's graph has. */
+/** The stages of one use of a group. The last stage defines the group's weights that the outliner's graph uses. */
 export function stagesOfUse(outliner: Outliner, group: WeightGroup): Action[][] {
   const { packing, type, layer, workingCopy, perUse } = group;
   const rowOf = (copies: ShardCopies) =>

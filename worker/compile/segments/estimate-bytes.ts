@@ -13,13 +13,15 @@ import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 type Call = Computation['calls'][number];
 type Axes = [batch: number, length: number, heads: number, headSize: number];
 
-/** Of cuBLAS. */
+/** The largest workspace that cuBLAS takes. */
 const maxWorkspaceBytes = 32 * 2 ** 20;
 
 /** Tensor cores take bfloat16 matrices whose sizes are multiples of this. */
 const tensorCoreMultiple = 8;
 
-/** XLA's own order and fusions differ from the model. test/gpu/deviceless.test.ts checks that this covers a step. */
+/**
+ * A margin for XLA's order and fusions differing from this model. test/gpu/deviceless.test.ts checks that it suffices.
+ */
 const gpuMargin = 1.1;
 
 /** A temporary or a result, with the stages in which it is written and last read. */
@@ -56,7 +58,7 @@ export function estimateSegmentBytes(
     buffers.push({ bytes, first: stage, last: stage });
     return { reads: buffers.slice(-1), stage, isStored: true };
   };
-  /** Views share their state, so they are stored once. */
+  /** Views of a value share one state, so they are stored once. */
   const store = (id: number, stage: number, asBf16 = false) => {
     const state = stateOf(id);
     const narrows = asBf16 && typeOf(id).type === 'f32';
@@ -64,7 +66,7 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
-  /** By operand. A copy stays alive from a matmul to those of its backward pass. */
+  /** Copies of matmul operands, by operand. A copy stays alive from a matmul to the matmuls of its backward pass. */
   const operandCopies = new Map<unknown, Buffer>();
   const copyOperand = (key: unknown, bytes: number, stage: number) => {
     const copy = operandCopies.get(key) ?? allocate(bytes, stage).reads[0]!;
@@ -81,7 +83,7 @@ export function estimateSegmentBytes(
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };
-  /** XLA pads a matrix for the tensor cores. That copies a parameter, such as a head with an odd vocabulary. */
+  /** XLA pads matrices for the tensor cores, and so copies a parameter such as a head with an odd vocabulary size. */
   const padParameter = (id: number, stage: number) => {
     const { type, shape } = typeOf(id);
     const state = stateOf(id);
@@ -119,7 +121,7 @@ export function estimateSegmentBytes(
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
-      // The zeros that a scatter adds to depend on nothing.
+      // The zeros that a scatter adds to depend on nothing, so they may be allocated at the start.
       if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1)!.first = 0;
     }
   }
@@ -169,8 +171,8 @@ function isFused(call: Call): boolean {
 const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
 
 /**
- * XLA allocates all results before a segment starts, and lends each only to temporaries that fit into it. Larger ones,
- * such as the logits, therefore add to all results, even to those that are written after them.
+ * The peak of all results plus the large temporaries. XLA allocates all results before a segment starts, and lends
+ * their memory only to temporaries that fit into one. Larger temporaries, such as the logits, come on top.
  */
 function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
   const largestResult = Math.max(0, ...resultSizes);

@@ -10,7 +10,7 @@ import type { StepValues } from './step-values.ts';
 export interface GradientBuffer {
   value: ValueId;
   segment: number;
-  /** In elements. */
+  /** `offset` and `length` are in elements. */
   members: readonly { variable: Variable; offset: number; length: number }[];
   /** Consecutive ranges of the buffer, each starting at element `first`. */
   buckets: readonly { bucket: Bucket; first: number }[];
@@ -26,13 +26,13 @@ export interface GradientBufferOptions {
 export interface GradientExchange<Segment = SegmentBuilder> {
   readonly buckets: readonly Bucket[];
   readonly residents: readonly Resident[];
-  /** The next step applies the gradients. */
+  /** Set if the next step applies the gradients. */
   readonly isDeferred: boolean;
   /** Set if gradients are quantized. See `Resident`. */
   readonly roundingError?: ValueId | undefined;
-  /** Reads this rank's results, as vectors. */
+  /** Reads this rank's reduced gradients, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
-  /** Makes the segments hand over their gradients. Returns the actions after each, and the values that those read. */
+  /** Makes the segments hand over their gradients. Returns the actions after each segment, and the values they read. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
   /**
    * The actions before each of the finished segments. The previous step's update has segments of its own, so that a

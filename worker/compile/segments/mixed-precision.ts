@@ -74,7 +74,7 @@ export function assignElementTypes(
   return types;
 }
 
-/** Includes filters and embeddings. */
+/** Whether a value is a float32 matrix, filter or embedding table. */
 export function isMatrix({ shape, dtype }: Value): boolean {
   return dtype === 'float32' && shape.filter((size) => size > 1).length > 1;
 }

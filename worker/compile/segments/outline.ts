@@ -22,7 +22,7 @@ import { StepValues } from './step-values.ts';
 
 export interface OutlineOptions {
   precision: EngineSettings['precision'];
-  /** Only for the costs. Default: the CPU. */
+  /** Used only to estimate costs. Defaults to the CPU. */
   device?: EngineSettings['device'];
   recycling: boolean;
   /** See {@link partition}. */
@@ -35,7 +35,7 @@ export interface OutlineOptions {
 
 const analyses = new WeakMap<Graph, Map<string, unknown>>();
 
-/** The budget search outlines one graph many times. `key` must name the analysis and all its options. */
+/** Caches an analysis, since the search outlines one graph many times. `key` must name the analysis and its options. */
 function once<T>(graph: Graph, key: string, analyse: () => T): T {
   const known = analyses.get(graph) ?? new Map<string, unknown>();
   analyses.set(graph, known);
@@ -69,7 +69,7 @@ export class Outliner {
   readonly recomputation: RecomputedWork;
   /** The kernels of each node, by its id. */
   readonly work: KernelWork[][] = [];
-  /** By segment. */
+  /** The kernels of each segment. */
   readonly #segmentWork: readonly KernelWork[][];
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
@@ -125,7 +125,7 @@ export class Outliner {
 
   /** The backward segment of the variable's first use, by the end of which its local gradient is final. */
   gradientSegment({ value, localGradient }: Variable): number {
-    // A custom gradient can read a weight that the forward pass does not. Its mirror image would be a forward segment.
+    // Clamp to the middle, since a custom gradient can read a weight that the forward pass does not use.
     const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
   }
@@ -176,7 +176,7 @@ export class Outliner {
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
     const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
-    // The results of a forward or backward segment count as the work of its kernels.
+    // Count results only for a copy. Those of other segments are already in the work of their kernels.
     const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
     const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
     this.work.push([
@@ -197,7 +197,7 @@ export class Outliner {
     };
   }
 
-  /** Timelines attribute a segment to its first layer, which is also the layer of its buckets. */
+  /** A segment's first layer, to which timelines attribute the segment and its buckets. */
   #firstLayer(segment: number): number {
     const forward = Math.min(segment, 2 * this.middle - segment);
     const { variables, layerCount } = this.source;

@@ -21,7 +21,9 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const products = new Set(contractions.flatMap(({ outputs }) => outputs));
   const factors = new Set(contractions.flatMap(inputsOf).map((id) => rootOf(graph, id)));
   const recomputed = new Set<Node>();
-  /** The saved activations, without statistics and other broadcast operands, behind each recomputed value. */
+  /**
+   * For each recomputed value, the saved activations it is computed from, except broadcast operands such as statistics.
+   */
   const sources = new Map<ValueId, ValueId[]>();
   for (const node of graph.nodes) {
     const output = node.outputs[0] as ValueId;

@@ -36,7 +36,7 @@ export interface SegmentOptions extends OutlineOptions {
   optimizer: OptimizerOptions;
   /** Undefined for a single rank. */
   allReduce: (GradientBufferOptions & { worldSize: number }) | undefined;
-  /** Replaces the all-reduce. */
+  /** If set, the step is sharded and does not use `allReduce`. */
   sharding?: ShardingOptions | undefined;
   /** The host decides whether to run the updates, from the result of `finiteCheck`. Requires `allReduce`. */
   skipsNonFinite?: boolean;
@@ -138,7 +138,7 @@ interface StepParts {
   skipsNonFinite: boolean;
 }
 
-/** A step that `accumulates` does not apply its gradients. */
+/** The actions of a step. With `accumulates`, the step does not apply its gradients. */
 function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: StepParts, accumulates: boolean): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
@@ -164,7 +164,7 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
   ];
 }
 
-/** Exchanges nothing without `options`. */
+/** Plans the all-reduce and the deferred updates. Without `options`, as on a single rank, nothing is exchanged. */
 function allReduceGradients(
   outliner: Outliner,
   updates: WeightUpdates,
@@ -173,7 +173,8 @@ function allReduceGradients(
   const { step, source, middle } = outliner;
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = options ? planGradientBuffers(step, source.variables, segmentOf, options) : [];
-  // One update of all layers would take longer to compile than the rest of a deep model, whose layers can share one.
+  // A deep model gets a separate norm segment, so that its layers share one update. A single update of all layers would
+  // take longer to compile than the rest of the model.
   const hasNormSegment = updates.needsGlobalNorm && source.repeats !== undefined && buffers.length > 0;
   const isOneUpdate = updates.needsGlobalNorm && !hasNormSegment;
   const norm = hasNormSegment ? globalNorm(outliner, updates, buffers) : [];

@@ -64,7 +64,7 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
   return { axes, members, columns: rowElements(columns) };
 }
 
-/** A collective is deferred if it belongs to an optimizer update, and not to a micro-batch. */
+/** Starts a buffer's collective. It `isDeferred` if it belongs to an optimizer update, and not to a micro-batch. */
 export function submit({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return submissions({ value, buckets: [{ bucket, first: 0 }] }, isDeferred);
 }
@@ -186,7 +186,7 @@ export class ShardCopies extends SegmentBuilder {
 
   /** What an all-to-all has received from each rank, as matrices of one row. */
   receivedRows({ value, axis: { size } }: ShardedBuffer): LocalId[] {
-    // The first `size` rows are those that were sent.
+    // Skip the first `size` rows, which this rank sent.
     const matrix = this.rows(this.use(value), 2 * size);
     const rowShape = this.typeOf(matrix).shape.with(0, 1);
     return Array.from({ length: size }, (_, sender) => this.#slice(matrix, [size + sender, 0], rowShape));
@@ -242,7 +242,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.#call('Identity', x, shape);
   }
 
-  /** The lowering reshapes the result to `shape`. */
+  /** Calls a kernel on `x`. The lowering reshapes its result to `shape`. */
   #call(kernel: string, x: LocalId, shape: readonly number[], attrs = {}): LocalId {
     return this.call(kernel, { x }, { ...this.typeOf(x), shape }, attrs);
   }

@@ -35,13 +35,13 @@ export interface ShardingOptions {
   kind: Exclude<ShardingKind, 'None'>;
   worldSize: number;
   ranksPerPod: number;
-  /** Of gradients between pods. Sums within a pod and over micro-batches are in f32. */
+  /** The type of the gradients between pods. Sums within a pod and over micro-batches are in f32. */
   gradientType: 'f32' | 'bf16';
   /** Replaces `gradientType`, and also applies to updates. It needs several pods, and not `Full`. */
   quantizedBits?: QuantizedBits | undefined;
   /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
   regathered: number;
-  /** An update sums several micro-batches. */
+  /** Whether an update sums several micro-batches. */
   hasMicroBatches: boolean;
 }
 
@@ -52,7 +52,7 @@ interface GradientGroup {
   layer: number;
   /** The reduce-scatters of every micro-batch. */
   perMicroBatch: readonly ShardedBuffer[];
-  /** Sums their results in f32. Undefined if only the last micro-batch contributes. */
+  /** Sums the results of `perMicroBatch` in f32. Undefined if only the last micro-batch contributes. */
   accumulator: ValueId | undefined;
   /** Receives the total. It may be the accumulator. */
   total: ValueId;
@@ -71,7 +71,7 @@ export class ShardedGradients {
   readonly #buffers: ShardedBuffers;
   readonly #options: ShardingOptions;
   readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** 1 if the accumulators hold earlier micro-batches. Ignoring their contents saves resetting them. */
+  /** Holds 1 if the accumulators contain earlier micro-batches. Otherwise they are ignored, so they need no reset. */
   readonly #hasSums: ValueId | undefined;
   /** The squares of the two norms of {@link roundingError}, over the groups so far. */
   readonly #roundingSums: ValueId | undefined;
@@ -94,7 +94,7 @@ export class ShardedGradients {
     this.roundingError = isQuantized ? buffers.addAccumulator(1, 'roundingError') : undefined;
   }
 
-  /** In the order of their groups. */
+  /** The variables, in the order of their groups. */
   get variables(): Variable[] {
     return [...this.#placeOf.keys()];
   }
@@ -106,7 +106,7 @@ export class ShardedGradients {
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
-    // A group without an accumulator takes its values from the last micro-batch alone.
+    // While accumulating, skip the groups without an accumulator. They take their values from the last micro-batch.
     const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
     const timed = sent.flatMap((group) => {
       const backward = segments[group.segment]!;
@@ -151,7 +151,7 @@ export class ShardedGradients {
     if (quantized === undefined)
       return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
     const podGradients = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
-    // The sum is in the order of the pods.
+    // Add in the order of the pods.
     return podGradients.reduce((a, b) => copies.call('Add', { a, b }, type));
   }
 
@@ -180,7 +180,7 @@ export class ShardedGradients {
     return { ...group, accumulator: hasMicroBatches && isTrained ? this.#accumulatorOf(group) : undefined };
   }
 
-  /** Micro-batches are summed in f32, so only a total that is rounded needs a separate accumulator. */
+  /** Returns the accumulator. Micro-batches are summed in f32, so a total that is rounded needs a separate one. */
   #accumulatorOf({ packing, total, perUpdate, quantized }: Omit<GradientGroup, 'accumulator'>): ValueId {
     const isRounded = quantized !== undefined || this.#outliner.step.typeOf(total).type !== 'f32';
     return isRounded ? this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) : total;

@@ -67,7 +67,7 @@ interface WeightUse {
 /** The segment that {@link firstUse} gives for a value that is not used. */
 const neverUsed = Infinity;
 const scalar = { shape: [], type: 'f32' } as const;
-/** Timelines attribute to the first layer what belongs to the whole model: the norms and the replicated variables. */
+/** The layer to which timelines attribute the work of the whole model: the norms and the replicated variables. */
 const firstLayer = 1;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
@@ -79,10 +79,10 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   readonly #options: ShardingOptions;
   readonly #buffers: ShardedBuffers;
   readonly #axes: readonly Axis[];
-  /** By the value of the whole tensor. */
+  /** The sharded weights, keyed by the value of the whole tensor. */
   readonly #weights = new Map<ValueId, Weight>();
   readonly #gradients: ShardedGradients;
-  /** The squared norm of each gradient group for a global norm, and otherwise of each gradient, by variable index. */
+  /** The squared norms for clipping: one per gradient group for a global norm, and otherwise one per variable. */
   readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
   /** Caches {@link receive}, so that the steps with and without accumulation have the same nodes and buckets. */
@@ -237,7 +237,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const { middle: lossSegment, step } = this.#outliner;
     const uses = [...this.#weights].map(([value, weight]): WeightUse => {
       const forward = Math.min(lossSegment, firstUse(segments, [value]));
-      // A weight that the segment of the loss uses is still there when the backward pass begins.
+      // Do not gather a weight again if the loss segment uses it, since it is still there when backward begins.
       const isUsedByLoss = segments[lossSegment]!.parameters.has(value);
       const isRegathered = forward < this.#options.regathered * lossSegment && !isUsedByLoss;
       const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
@@ -295,7 +295,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffers = packing.axes.toReversed().map((axis) => {
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
       const holdsMasterWeights = isQuantized && axis.level === 'betweenPods';
-      // Only the prologue all-gathers the master weights, so a step repeats their collective 0 times.
+      // Only the prologue all-gathers the master weights, so their bucket has 0 repeats per step.
       if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
       return this.#buffers.add(packing, axis, bucket, type, isPerUpdate(axis) ? undefined : region);
     });
@@ -313,9 +313,9 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   }
 
   /**
-   * Replaces the all-gather of weights between pods by one of their quantized updates. Every pod adds those to its
-   * float32 master weights, which only the prologue all-gathers. The owner's shard, which checkpoints save, is a copy
-   * of its row of them, so nothing can drift.
+   * All-gathers quantized updates between pods, instead of the weights. Every pod adds the updates to its float32
+   * master weights, which only the prologue all-gathers. The owner's shard, which checkpoints save, is copied from the
+   * master weights, so the two cannot drift apart.
    */
   #quantizedUpdate(
     { packing, layer }: WeightGroup,

@@ -57,7 +57,7 @@ export class WeightUpdates {
     }
   }
 
-  /** Must precede the segment's updates. */
+  /** Records whether the loss is finite. Call before adding the segment's updates. */
   checkLoss(segment: SegmentBuilder, loss: ValueId): void {
     const operands = {
       a: segment.use(this.#lossIsFinite),
@@ -68,7 +68,7 @@ export class WeightUpdates {
 
   /**
    * Updates each variable from its local gradient, which is a sum over `ranks` ranks.
-   * @param knownNorm the squared global norm. Without it, `gradients` must be all that it is computed from.
+   * @param knownNorm the squared global norm. If omitted, it is computed from `gradients`, which must be complete.
    */
   apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number, knownNorm?: LocalId): void {
     const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === 'trained' ? [gradient] : []));

@@ -36,7 +36,7 @@ export function serveRecovery(server: grpc.Server, { announcements, executables,
   } satisfies RecoveryServer);
 }
 
-/** The address may belong to a lost node, and TCP's own timeouts are minutes. */
+/** Short timeouts, because the address may belong to a lost node, and TCP's own timeouts are minutes. */
 const announceTimeoutMs = 5000;
 const executableTimeoutMs = 30_000;
 

@@ -16,7 +16,7 @@ import {
   FilesService,
 } from '../generated/control.ts';
 
-/** Fits the header of a checkpoint. */
+/** The largest read, which is enough for the header of a checkpoint. */
 const maxReadBytes = 128 << 20;
 
 interface ServedFiles {
@@ -52,7 +52,7 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   const write = async (call: AsyncIterable<FileRequest>): Promise<FileSize> => {
     const messages = call[Symbol.asyncIterator]();
     const first = (await messages.next()).value as FileRequest;
-    // A broken stream must not commit a truncated file, and a retry of the storage finds the stream consumed.
+    // Check the length, so that a broken stream, or a retry that finds it consumed, commits no truncated file.
     await storage.write(pathOf(first), async function* content() {
       let bytes = 0;
       for (let next = await messages.next(); !next.done; next = await messages.next()) {
@@ -82,12 +82,14 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   return () => server.removeService(FilesService);
 }
 
-/** Keeps the code, from which the client tells a full disk and a missing file from other failures. */
+/**
+ * Converts an error to a gRPC status. Its code is kept, so that the client can recognize a full disk or missing file.
+ */
 function statusOf(error: unknown): Partial<grpc.StatusObject> {
   return { code: grpc.status.ABORTED, details: `${codeOf(error) ?? 'EIO'} ${(error as Error).message}` };
 }
 
-/** The files of rank 0. It has its own connection, so that heartbeats do not queue behind checkpoints. */
+/** Accesses rank 0's files over a separate connection, so that heartbeats do not queue behind checkpoints. */
 export class RemoteFiles implements FileAccess {
   readonly #client: FilesClient;
   readonly #attempt: number;

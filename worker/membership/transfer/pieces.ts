@@ -36,7 +36,7 @@ type Piece = Omit<z.output<typeof pieceHeader>, 'attempt' | 'isBfloat16'> & { da
 const answerHeader = z.object({ error: z.string().optional(), lostRank: count.optional() });
 type Answer = z.output<typeof answerHeader>;
 
-/** Encrypting or placing this much does not delay a heartbeat. */
+/** Small enough that encrypting or placing a frame does not delay a heartbeat. */
 const maxFrameBytes = 1 << 20;
 const maxHeaderBytes = 4096;
 /** Two 32-bit lengths: of the header and of the values. */
@@ -165,7 +165,7 @@ class Connection {
 /** The frames of one piece that may await their answers. More would only wait in the socket's buffer. */
 const framesInFlight = 4;
 
-/** Connects to a rank when it first has a piece for it. */
+/** Sends pieces to other ranks, and connects to each when it first has a piece for it. */
 export class PieceSender implements Disposable {
   readonly rank: number;
   readonly worldSize: number;

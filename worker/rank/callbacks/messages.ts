@@ -7,7 +7,7 @@ export interface CallbackRequest {
   /** Base directory for the program's path. */
   directory: string;
   seed: number;
-  /** With the unparsed parameters from the manifest. */
+  /** Its parameters are those of the manifest, not yet parsed. */
   context: CallbackContext<Readonly<Record<string, unknown>>>;
 }
 

@@ -49,7 +49,7 @@ export class CallbackRunner {
     this.#callNext();
   }
 
-  /** Delivers the remaining reports and the outcome, and ends the thread. The first outcome counts. */
+  /** Delivers the remaining reports and the outcome, and ends the thread. Only the first call's outcome is used. */
   async end(outcome: Outcome, timeoutMs: number): Promise<void> {
     this.#outcome ??= outcome;
     this.#callNext();
@@ -76,7 +76,7 @@ export class CallbackRunner {
     if (problem !== undefined) this.#warn(problem);
     this.#state = 'ended';
     this.#waiting = [];
-    // A thread in a blocking system call ends only when that returns.
+    // Not awaited, because a thread in a blocking system call ends only when the call returns.
     void this.#thread.terminate();
     this.#ended.resolve();
   }

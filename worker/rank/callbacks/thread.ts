@@ -23,7 +23,7 @@ async function run(call: Call): Promise<Returned> {
     await ('reports' in call ? callbacks.onMetrics?.(call.reports) : callbacks.onEnd?.(call.outcome));
     return {};
   } catch (error) {
-    // fetch says only that it failed, and why in its cause.
+    // An error from fetch says only "fetch failed". The reason is in its cause.
     const cause = error instanceof Error && error.cause !== undefined ? ` (${textOf(error.cause)})` : '';
     return {
       problem: withLocation(`${'reports' in call ? 'onMetrics' : 'onEnd'} threw ${textOf(error)}${cause}`, error),

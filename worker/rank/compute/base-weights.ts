@@ -17,13 +17,13 @@ export interface ReadBaseRequest {
   state: StateLayout<HostTensor>;
   /** The weights of all rounds. */
   names: readonly string[];
-  /** If set, this rank reads only its share, and sends the others their parts of it. */
+  /** If set, this rank reads only its share of the weights, and sends each other rank the pieces that it needs. */
   sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
 }
 
 /** The compute thread's part in loading the weights of the base model. See rank/state/base-model.ts. */
 export class BaseWeights {
-  /** By name. */
+  /** The device tensors of the uploaded weights, by name. */
   readonly uploaded = new Map<string, Handle>();
   /** The weights that the training step does not use. Validation may upload them. */
   readonly unused: StateTensor[] = [];
@@ -41,7 +41,7 @@ export class BaseWeights {
     const { model, initializers } = this.#training;
     const all = (this.#sources ??= await this.#match(new Set(names)));
     const sources = targets.map(({ name }) => all.get(name)!);
-    // The transport loads gRPC, which the compute threads of other jobs do without.
+    // Imported lazily, so that compute threads that send no pieces do not load gRPC.
     if (sharing)
       this.#peers ??= new (await import('../../membership/transfer/pieces.ts')).PieceSender(sharing.receivers);
     const series = { totalBytes: totalBytes(initializers.frozen!), buffers: this.#buffers };
@@ -54,7 +54,7 @@ export class BaseWeights {
     }
   }
 
-  /** The tensors may be overwritten afterwards. Throws EngineError. */
+  /** Copies the tensors to the device, after which the caller may overwrite them. Throws EngineError. */
   upload(tensors: readonly HostTensor[]): void {
     const { graph, request } = this.#training;
     for (const tensor of tensors) {
@@ -82,7 +82,10 @@ export class BaseWeights {
   }
 }
 
-/** A large weight is divided on its own. If it keeps its order, as experts do, each rank then reads its own shard. */
+/**
+ * Plans the reads of `reader`. Each large, untransposed weight, such as the experts, is divided on its own, so that
+ * each rank reads its own shard.
+ */
 function readsOf(sources: readonly SourceTensor[], reader: Shard): Read[] {
   const { large = [], others = [] } = Object.groupBy(sources, ({ shape, transposed }) =>
     !transposed && 4 * elementsOf(shape) >= reader.count * chunkBytes ? 'large' : 'others',

@@ -73,13 +73,13 @@ function decayStartOf(rate: LearningRate): { decayStart?: number; warmupRatio?: 
   return rate.warmupRatio === undefined ? { decayStart: rate.warmupSteps ?? 0 } : { warmupRatio: rate.warmupRatio };
 }
 
-/** Its options by name, for the report. */
+/** Returns the optimizer's options by name, for the report. */
 export function describeOptimizer({ kind, ...options }: OptimizerOptions): Record<string, string> {
   const given = Object.entries(options).filter(([, value]) => value !== undefined);
   return { optimizer: kind, ...Object.fromEntries(given.map(([name, value]) => [name, summarized(value)])) };
 }
 
-/** Source code is not shown, since it may hold secrets. */
+/** Formats a setting as a short text. A function appears as a digest, since its source code may hold secrets. */
 function summarized(value: unknown): string {
   const text = canonical(value, (source) => `function ${digestOf(source)}`);
   return abbreviated(text.replaceAll('"', '').replaceAll(/[,:]/g, '$& '));

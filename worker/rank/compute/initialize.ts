@@ -28,9 +28,9 @@ export interface InitializeRequest {
 }
 
 interface Sharing {
-  /** Set if weights are sharded. This rank then sends the others their parts of what it reads. */
+  /** Set if weights are sharded. This rank then sends each other rank its pieces of the weights that it reads. */
   receivers?: PieceReceivers | undefined;
-  /** This rank's part in reading the sharded weights. Default: all of them, for all ranks. */
+  /** This rank's part in reading the sharded weights. By default, it reads all weights for all ranks. */
   share?: ReadingShare | undefined;
 }
 
@@ -70,21 +70,21 @@ export async function initialize(
   return { kind: 'initialized', match };
 }
 
-/** Rank 0 also reads the replicated tensors, which it broadcasts later. */
+/** Reads this rank's share of the weights. Rank 0 also reads the replicated tensors, which it broadcasts later. */
 async function readShare(
   sources: readonly SourceTensor[],
   state: TrainingState,
   { receivers, share }: Sharing,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
-  // The compute threads of other jobs start without loading gRPC.
+  // Imported lazily, so that compute threads that send no pieces do not load gRPC.
   using peers = receivers && new (await import('../../membership/transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
     !peers || names.has(name) ? 'whole' : 'shared',
   );
-  // Reading these may download a model, which only rank 0 should do.
+  // Only rank 0 reads the base model's tensors, because reading them may download that model.
   const { ofRank0 = [], divided = [] } = Object.groupBy(shared, (each) => (each.isOfBaseModel ? 'ofRank0' : 'divided'));
   const reads = planReads(divided, share?.reader ?? wholeTensor).map((read) => ({ ...read, ranks: share?.ranks }));
   const isRank0 = (receivers?.rank ?? 0) === 0;

@@ -27,10 +27,10 @@ const isNotice = (message: FromCompute): message is Notice => noticeKinds.some((
 /** What the compute thread may emit at any time. */
 export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }>;
 
-/** What it emits only while it trains. */
+/** What the compute thread emits only while it trains. */
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
-/** A question without a handler is answered by each thread on its own. */
+/** If a question has no handler, each thread works out the answer itself. */
 export interface ComputeHandlers extends Partial<Questions> {
   /** If omitted, the thread compiles every executable. */
   executables?: ExecutableStore;
@@ -56,7 +56,7 @@ export class ComputeLink {
   #over = false;
   #training: TrainingHandlers | undefined;
   #stopAfter: number | undefined;
-  /** Resolves during {@link build}, if the model has such weights. */
+  /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
   /** Resolves during {@link build}, for the first plan that compiles. */
   readonly firstLayout = this.#next('layout');
@@ -98,7 +98,7 @@ export class ComputeLink {
     await this.#request({ kind: 'readBase', ...request }, 'baseDone');
   }
 
-  /** Copies such weights to the device. The state that {@link train} gets must lack them. */
+  /** Copies base model weights to the device. The state passed to {@link train} must not contain them. */
   async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
     await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
   }
@@ -144,7 +144,7 @@ export class ComputeLink {
     Atomics.store(this.#cancelled, 0, 1);
   };
 
-  /** Without a store, every `get` misses. */
+  /** Answers the compute thread's request to the executable store. Without a store, every `get` misses. */
   async #serveStore({ id, body: { key, executable } }: Extract<FromCompute, { kind: 'storeRequest' }>): Promise<void> {
     const store = this.#handlers.executables;
     if (executable !== undefined) await store?.put(key, executable);

@@ -39,7 +39,7 @@ export type ToCompute =
   | ({ kind: 'initialize' } & InitializeRequest)
   /** Overwrite the tensors of `state` with rank 0's, concurrently on all GPU ranks. The response is `broadcastDone`. */
   | { kind: 'broadcast'; state: StateLayout<HostTensor> }
-  /** The response to both is `baseDone`. */
+  /** The response to `readBase` and to `uploadBase` is `baseDone`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
   /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `checkpoint` and `best`. */
@@ -65,7 +65,7 @@ export interface Connected {
   constants: LinkConstants;
 }
 
-/** For the main thread's store of executables: a `put` if it has an executable, otherwise a `get`. */
+/** A request to the main thread's executable store: a `put` if `executable` is set, otherwise a `get`. */
 export interface StoreRequest {
   key: string;
   executable?: Uint8Array;
@@ -77,7 +77,7 @@ export interface StartupProgress {
   tokenizedRows?: number;
   estimatedPlans?: number;
   download?: Transfer;
-  /** The part of the initial weights that has been read, and their number. */
+  /** The fraction of the initial weights that has been read, and the total number of tensors. */
   loading?: { fraction: number; total: number };
 }
 
@@ -85,9 +85,9 @@ export interface StartupProgress {
 export interface PretrainedWeights {
   kind: 'pretrained';
   source: PretrainedSource;
-  /** The weights of the model that its files may have. */
+  /** The names of the model's weights that may be in the source's files. */
   names: ReadonlySet<string>;
-  /** Whether a new job should leave its frozen weights to these files. */
+  /** Whether a new job's checkpoints should refer to the source's files instead of storing the frozen weights. */
   isReferenced?: boolean;
   /** See `PretrainedInfo.copiedFrom`. */
   copiedFrom?: readonly string[] | undefined;
@@ -104,7 +104,7 @@ export type FromCompute =
   | PretrainedWeights
   /** Sent before a plan for a GPU compiles, also if its pool is too small. */
   | ({ kind: 'reserved' } & PoolSizes)
-  /** Sent before a plan compiles. Another may follow if it does not fit. */
+  /** Sent before a plan compiles. If that plan does not fit in memory, another layout may follow. */
   | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild
   | Connected

@@ -179,7 +179,7 @@ class Compute {
     this.#onlyEvaluates = onlyEvaluates(config);
     const loaded = this.#onlyEvaluates ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
-    // Taken on the data thread, while this one traces and compiles.
+    // The data thread takes the fingerprint while this thread traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.then(() => this.#post({ kind: 'dataOpened' })).catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
@@ -228,7 +228,7 @@ class Compute {
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
-    // In other precisions, plain attention is the only kind.
+    // Only bfloat16 has a fused attention, so plain attention is no fallback in other precisions.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
     if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
@@ -307,7 +307,7 @@ class Compute {
     base.close();
     const finished = await runTraining({
       training,
-      // Without the lock, a saver may drop a queued state that the savers of other ranks write.
+      // A sharded state needs the lock, or one rank's saver could drop a queued state that the others write.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),

@@ -10,7 +10,7 @@ import type { NcclSettings } from './nccl-log.ts';
 /** What a rank knows after it has connected, or failed to. */
 export interface Evidence {
   rank: number;
-  /** Number of pods, which stands in for the number of nodes if NCCL has not logged it. */
+  /** The number of pods. It is used as the number of nodes if NCCL has not logged that. */
   workers: number;
   requireRdma: boolean;
   /** Lines of NCCL's log, oldest first. The patterns here are from NCCL 2.32. */
@@ -18,7 +18,7 @@ export interface Evidence {
   settings: NcclSettings;
   /** The IP addresses of NCCL's socket interfaces. */
   hosts: string[];
-  /** The same for all ranks on a node. */
+  /** An ID that all ranks on a node share. */
   node?: string | undefined;
   host: RdmaHost;
 }
@@ -33,7 +33,7 @@ export interface Diagnosis {
 /** NCCL pins several MiB for each connection. The usual defaults of container runtimes are 64 KiB and 8 MiB. */
 const minMemlockBytes = 2 ** 30;
 
-/** Judges the network of a rank that has connected. */
+/** Checks which network NCCL uses on a connected rank, and returns any warnings or a failure. */
 export function diagnose(evidence: Evidence): Diagnosis {
   const { rank, host, requireRdma } = evidence;
   const name = lastMatch(evidence, /Using network (.+)/) ?? 'unknown';
@@ -61,7 +61,7 @@ export function diagnose(evidence: Evidence): Diagnosis {
   return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
 }
 
-/** The active RDMA adapters that NCCL may use between nodes. A plugin does not list them, so then it is all. */
+/** The active RDMA adapters that NCCL may use between nodes. A plugin logs no list, so all active ones count. */
 export function activeAdapters(evidence: Evidence): string[] {
   const { name: network, nodes } = diagnose(evidence).network;
   if (nodes === 1 || network === 'Socket') return [];
@@ -102,7 +102,7 @@ function localCause(evidence: Evidence): Termination | undefined {
   return usesSockets ? diagnose(evidence).failure : missingPlugin(evidence);
 }
 
-/** NCCL continues without a plugin that the user has named, and says so only at level INFO. */
+/** Detects a network plugin that the user named but NCCL could not load. NCCL logs this only at level INFO. */
 function missingPlugin(evidence: Evidence): Termination | undefined {
   const plugin = evidence.settings['NCCL_NET_PLUGIN'];
   if (!plugin || plugin.toLowerCase() === 'none' || hasPlugin(evidence)) return undefined;

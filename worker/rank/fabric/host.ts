@@ -16,7 +16,7 @@ export interface RdmaHost {
 }
 
 const ipcLockCapability = 1n << 14n;
-/** NCCL uses no more than these. */
+/** NCCL uses at most this many socket interfaces. */
 const maxSocketInterfaces = 16;
 
 /** Reads /dev, /sys and /proc under `root`. */
@@ -51,15 +51,15 @@ export function readNcclSettings(env: NcclSettings, root: string): NcclSettings 
 }
 
 /**
- * The NCCL_SOCKET_IFNAME that selects the interface with the pod's address, at which the other workers reach it. NCCL
- * would take the first interface, which on the host's network may be a bridge or a rail that has no route to them.
+ * Returns the NCCL_SOCKET_IFNAME of the interface with the pod's address. By default, NCCL takes the first interface,
+ * which on the host's network may be a bridge or a rail with no route to the other workers.
  */
 export function socketInterface(
   podIp: string | undefined,
   interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
 ): string | undefined {
   const [name, own] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
-  // A routed node may have its address on the loopback interface, of which NCCL would use 127.0.0.1.
+  // If the pod's address is on the loopback interface, as on some routed nodes, NCCL would use 127.0.0.1.
   if (own?.[0]?.address === '127.0.0.1' && podIp !== '127.0.0.1') return undefined;
   // Without the equals sign, eth1 would also match eth10.
   return name === undefined ? undefined : `=${name}`;
@@ -81,7 +81,7 @@ export function socketHosts(
 
 /** Identifies the node. Its containers share the kernel's random boot ID, unless NCCL_HOSTID overrides it for NCCL. */
 export function readNodeId(settings: NcclSettings, root: string): string | undefined {
-  // Every rank receives the IDs of all others, so they are kept short.
+  // Truncated, because every rank receives the IDs of all others.
   const bootId = readOptional(path.join(root, 'proc/sys/kernel/random/boot_id')).slice(0, 13);
   return settings['NCCL_HOSTID'] || bootId || undefined;
 }

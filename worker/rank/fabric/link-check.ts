@@ -29,7 +29,7 @@ export class LinkCheck {
     this.#reaches = reaches;
   }
 
-  /** Until the ranks are connected, only the first address of a worker is known to be needed. */
+  /** Call before the ranks connect. Until they have, only the first address of each probed worker is watched. */
   connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts' | 'node'>[]): void {
     this.#peers = probedRanks(this.#place, ranks).map((rank) => {
       const { host, ncclHosts } = ranks[rank]!;
@@ -61,7 +61,7 @@ export class LinkCheck {
   }
 }
 
-/** The next workers on two other nodes. Two tell the link of this node from theirs. */
+/** Returns the ranks to probe: the next workers on two other nodes. Two probes show which end of a link is broken. */
 function probedRanks(
   { rank, worldSize, processesPerWorker }: Place,
   ranks: readonly Pick<PeerInfo, 'node'>[],
@@ -76,10 +76,10 @@ function probedRanks(
   return [...byNode.values()].slice(1);
 }
 
-/** The discard port. A refusal proves a route as well as a connection does, and disturbs no listener of NCCL. */
+/** Probes go to the discard port, where NCCL does not listen. A refused connection also proves that a route exists. */
 const probePort = 9;
 
-/** Other errors, such as too many open files, say nothing about the network. */
+/** The error codes that mean a broken route. Others, such as too many open files, say nothing about the network. */
 const noRoute = /^E(?:HOST|NET)(?:UNREACH|DOWN)$/;
 
 async function isReachable(host: string): Promise<boolean> {
@@ -88,7 +88,7 @@ async function isReachable(host: string): Promise<boolean> {
     () => true,
     ({ code = '' }: NodeJS.ErrnoException) => !noRoute.test(code),
   );
-  // If the event loop was busy, the timer fires before an answer that has long arrived is read.
+  // Yield once after the timeout, because a busy event loop runs timers before it reads an answer that has arrived.
   const timeout = sleep(linkCheckMs.probe, undefined, { ref: false }).then(() => setImmediate(false));
   return await Promise.race([answer, timeout]).finally(() => socket.destroy());
 }

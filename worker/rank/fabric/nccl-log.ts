@@ -44,7 +44,7 @@ export class NcclLog {
   #isInfo = false;
   #isLinked = true;
 
-  /** Creates `file`. Pass the same to {@link logVariables}. */
+  /** Creates `file`. Pass the same path to {@link logVariables}. */
   constructor(file: string, user: NcclSettings, write: (text: string) => void) {
     this.#file = file;
     this.#descriptor = openSync(file, 'wx+', 0o600);
@@ -55,7 +55,7 @@ export class NcclLog {
   /** Passes on new lines, and returns the most recent ones that concern the network. */
   read(): readonly string[] {
     for (let bytes; (bytes = readSync(this.#descriptor, this.#buffer)) > 0; ) {
-      // NCCL has opened the file, so it needs no name any more, and a killed worker leaves nothing behind.
+      // NCCL has opened the file by now. Unlink it, so that a killed worker leaves nothing behind.
       this.#unlink();
       const lines = (this.#partialLine + this.#decoder.write(this.#buffer.subarray(0, bytes))).split('\n');
       this.#partialLine = lines.pop() ?? '';

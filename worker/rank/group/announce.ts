@@ -24,9 +24,9 @@ export interface Announcer {
 }
 
 /**
- * Announces an attempt to each peer until it has confirmed it and knows rank 0's address, which the announcer thus
- * learns too. A worker answers from its start, also while it compiles or loads, so the calls test the network. Never
- * rejects: only the operator knows whether a peer that does not answer has started.
+ * Announces an attempt to each peer, until the peer confirms it and knows rank 0's address. The announcer learns that
+ * address from the answers. Workers answer even while they compile or load, so the calls also test the network. Never
+ * rejects, because only the operator knows whether a silent peer has started.
  * @param isNeeded whether a peer, given by its index, still needs the announcement
  */
 export async function announce(
@@ -39,7 +39,7 @@ export async function announce(
   const report = () => {
     const listed = (matches: (each: { index: number; isAnswered: boolean }) => boolean) =>
       [...calls].flatMap(([address, each]) => (matches(each) ? address : [])).slice(0, maxListedPeers);
-    // An earlier address of a peer that has answered since was stale.
+    // If a peer has answered at any address, its unanswered addresses were stale.
     const answered = new Set([...calls.values()].flatMap(({ index, isAnswered }) => (isAnswered ? index : [])));
     const unreached = listed(({ index }) => !answered.has(index) && isNeeded(index));
     onReachability(unreached.length === 0 ? undefined : { reached: listed(({ isAnswered }) => isAnswered), unreached });
@@ -55,7 +55,7 @@ export async function announce(
     const latest = await call(address).catch(() => undefined);
     calls.set(formatAddress(address), { index, isAnswered: latest !== undefined });
     if (latest === undefined) return false;
-    // A later attempt may have replaced this pod, so only the operator's list of survivors may invite it.
+    // Ignore a later attempt, which may have replaced this pod. Only the operator's list of survivors invites a pod.
     if (latest.attempt === own.attempt) announcements.accept(latest);
     return latest.attempt >= own.attempt && latest.rank0 !== undefined;
   };

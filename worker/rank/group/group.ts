@@ -12,7 +12,7 @@ import { LinkCheck } from '../fabric/link-check.ts';
 import { type Announcer, announce } from './announce.ts';
 import type { Retained } from './retained.ts';
 
-/** Those of the coordinator are called on rank 0 only. */
+/** The coordinator's handlers are called on rank 0 only. */
 export type GroupHandlers = CoordinatorHandlers &
   Partial<Pick<Announcer, 'onReachability'>> &
   Pick<MemberOptions, 'startup' | 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
@@ -101,7 +101,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   };
 }
 
-/** Prefers an announced address. Only a new group also uses DNS, which may name a replaced pod for a long time. */
+/** Returns rank 0's announced address. Only a new group also uses DNS, whose record may name a replaced pod. */
 async function findRank0(
   { config }: Context,
   { announcements }: Retained,
@@ -121,9 +121,9 @@ async function findRank0(
 }
 
 /**
- * A replacement invites the survivors. Rank 0 of a new group calls the workers that are late, because DNS may have
- * cached a stale or negative answer for its own name. A worker that is late itself calls rank 0 and a neighbor, which
- * tells whose connection is broken.
+ * Announces the attempt to other workers. A replacement pod invites the survivors. Rank 0 of a new group calls the late
+ * workers, because DNS may have cached a stale or negative answer for its name. A late worker calls rank 0 and a
+ * neighbor, which shows whose connection is broken.
  */
 async function announceAttempt(
   { config, environment }: Context,

@@ -12,13 +12,13 @@ import { holdsSnapshots, SnapshotHolder } from './snapshot-holder.ts';
 /** Everything that a rank keeps from one attempt to the next. */
 export interface Retained {
   credentials: Credentials;
-  /** Set in the first process of a worker. */
+  /** Set only in the first process of a worker. */
   control: ControlPort | undefined;
   announcements: Announcements;
   /** Serialized executables with their checksums, by cache key. */
   executables: Map<string, Uint8Array>;
   snapshots: SnapshotHolder | undefined;
-  /** Writes the snapshot as a checkpoint. Each attempt that trains sets it anew. */
+  /** Writes the snapshot as a checkpoint. Each attempt that trains replaces this function. */
   saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
   /** The state buffer, unless an aborted rendezvous may still write to it. */
   buffer?: TrainingState | undefined;

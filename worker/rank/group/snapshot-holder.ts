@@ -5,8 +5,8 @@ import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { encodeMetadata, type StateMetadata } from './metadata.ts';
 
 /**
- * Whether this rank may take in-memory snapshots. The second holder covers the loss of rank 0, and is the least likely
- * to share its node.
+ * Whether this rank may take in-memory snapshots. Rank 0 does, and so does the first rank of the last worker, which is
+ * the least likely to be lost together with rank 0.
  */
 export function holdsSnapshots({ rejoin, rank, worldSize, processesPerWorker }: WorkerConfig): boolean {
   return rejoin === true && (rank === 0 || rank === worldSize - processesPerWorker);
@@ -17,7 +17,7 @@ export class SnapshotHolder {
   #buffer: SnapshotBuffer | undefined;
   #metadata: StateMetadata | undefined;
 
-  /** Frozen weights are omitted, because rank 0 can always load them again. */
+  /** Returns the snapshot's buffer. It omits the frozen weights, because rank 0 can always load them again. */
   bufferFor({ tensors }: StateLayout): SnapshotBuffer {
     this.#buffer ??= { tensors: allocateState({ tensors }).tensors, step: new Int32Array(new SharedArrayBuffer(4)) };
     return this.#buffer;
@@ -32,7 +32,7 @@ export class SnapshotHolder {
     return this.#buffer?.tensors.flatMap(({ data }) => byteChunks(data)) ?? [];
   }
 
-  /** The snapshot without its frozen weights, under the conditions of {@link offer}. */
+  /** Returns the snapshot without its frozen weights, or undefined if {@link offer} would not offer it. */
   async read(): Promise<(StateMetadata & Pick<SnapshotBuffer, 'tensors'>) | undefined> {
     return (await this.offer()) === undefined ? undefined : { ...this.#metadata!, tensors: this.#buffer!.tensors };
   }

@@ -152,7 +152,7 @@ export class RankProcess {
       if (typeof message === 'number') this.#telemetryPort = message;
       else onAnnouncement(message as object);
     });
-    // The first message shows that the process has a listener.
+    // Announcements wait for the child's first message, which shows that it is listening.
     const started = new Promise((resolve) => child.once('message', resolve));
     this.announce = (announcement) => void started.then(() => child.send(announcement, () => {}));
     this.#kill = (signal) => void child.kill(signal);

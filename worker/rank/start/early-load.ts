@@ -31,7 +31,7 @@ export function transferReporter(attempt: Attempt, group: Group): (download: Tra
   };
 }
 
-/** Starts to download and load the model's pretrained weights. Resolves once it is known whether it has any. */
+/** Starts to download and load pretrained weights. Resolves as soon as it is known whether the model has any. */
 export async function prepareWeights(
   attempt: Attempt,
   group: Group,
@@ -63,8 +63,8 @@ export async function loadEarly(
 }
 
 /**
- * This rank's layout, once rank 0 has the files. The other ranks learn of its plan only after it has compiled.
- * Undefined if the job has a checkpoint or a survivor, or if a rank has no pretrained weights, e.g. because
+ * Returns this rank's state layout, which rank 0 sends once it has the files, before its plan has compiled. Returns
+ * undefined if the job has a checkpoint or a survivor, or if a rank has no pretrained weights, e.g. because
  * `initialWeights` depends on a file that only rank 0 has.
  */
 async function agreeOnLayout(
@@ -76,7 +76,7 @@ async function agreeOnLayout(
   const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
   const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
   const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
-  // Waiting for the others would count their build as this rank's loading.
+  // Do not wait for the answers, or the other ranks' build time would count as this rank's loading time.
   if (files.source === undefined) return undefined;
   const answers = await answering;
   if (answers.includes('')) return undefined;
@@ -99,7 +99,7 @@ async function load(
     const pieces = await exchangePieces(attempt, { group, retained }, buffer, services);
     return { buffer, match: await initializeWeights(attempt, compute, buffer, source, pieces, files) };
   }
-  // NCCL broadcasts faster than a rank reads. On CPUs, the broadcast takes several times as long.
+  // On GPUs only rank 0 reads, since NCCL broadcasts faster than a rank reads. On CPUs, reading is much faster.
   const reads = config.rank === 0 || (settings.device === 'cpu' && files.areLocal);
   if (!reads) return undefined;
   const buffer = allocateState(layout);

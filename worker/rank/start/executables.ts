@@ -12,7 +12,7 @@ import { checkpointDirectory } from '../state/restore.ts';
  * stays responsive while the compute thread is blocked.
  */
 
-/** Jobs that share a volume do not share a cache, which is therefore deleted with the job's checkpoints. */
+/** Each job has its own cache, even on a shared volume, so that the cache is deleted with the job's checkpoints. */
 export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>): string {
   const { config, environment } = context;
   return environment.localCompilationCache ?? joinLocation(checkpointDirectory(context), config.job.uid, 'executables');
@@ -42,8 +42,8 @@ export function withMemoryCache(
 }
 
 /**
- * The store of rank 0.
- * @param survivor has the executables if the cache was lost with the previous pod of rank 0
+ * Opens rank 0's executable store.
+ * @param survivor is asked for executables that the cache lacks, since it may have been lost with rank 0's previous pod
  */
 export function openRank0Store(
   directory: string,

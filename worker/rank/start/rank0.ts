@@ -9,7 +9,7 @@ import { earlierModelRequest } from '../state/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 
-/** What rank 0 decides or computes once for all ranks, and a thread needs to build its model. */
+/** What a thread needs to build its model, and rank 0 decides or computes once for all ranks. */
 export interface Rank0 extends Rank0Questions {
   executables: ExecutableStore;
 }
@@ -29,7 +29,7 @@ export function localRank0(attempt: Attempt): Rank0 {
   };
 }
 
-/** The files of a model are read once, so that all ranks and threads build the same model. */
+/** Memoizes `answer`, so that a model's files are read once and all ranks and threads build the same model. */
 function answeredOnce(answer: (question: string) => Promise<string>): typeof answer {
   const answers = new Map<string, Promise<string>>();
   return (question) => {
@@ -38,7 +38,7 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
   };
 }
 
-/** The same answers on another rank. They arrive once `member` has joined. */
+/** Rank 0's answers as another rank gets them. They arrive once `member` has joined. */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   return {
     pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),

@@ -53,7 +53,7 @@ export interface RendezvousResult {
   constants: LinkConstants;
   allReduce: GradientAllReduce;
   state: TrainingState;
-  /** Set on rank 0, and on all ranks if the state is sharded. Not if the job only evaluates. */
+  /** Set on rank 0, and on all ranks if the state is sharded. Undefined if the job only evaluates. */
   saver: Saver | undefined;
   frozen: FrozenWeights;
   shards: ShardGroup | undefined;
@@ -76,7 +76,7 @@ interface Parts extends PreparedWeights {
   group: Group;
   backend: Backend;
   build: IdentifiedBuild;
-  /** That of rank 0. */
+  /** Set on rank 0 only. */
   saver: Saver | undefined;
   probed: Promise<Probed> | undefined;
 }
@@ -119,7 +119,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   telemetry.enter('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  // Such a rank gets all weights from rank 0.
+  // If the weights are replicated, only rank 0 reads the initial weights, and the other ranks get them from it.
   const lacksSource = built.hasInitialWeights && config.rank > 0 && !hasShardedWeights(layout);
   const initialize = async (refersToBase?: boolean) =>
     lacksSource
@@ -132,7 +132,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     withProgram,
     shards,
   );
-  // Reading a corrupt checkpoint may have overwritten a part of what was loaded.
+  // The early load is valid only if no checkpoint was read. Reading a corrupt one may have overwritten part of it.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const hasReplicated = isLoaded && !hasShardedWeights(layout);
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(attempt, built);
@@ -216,7 +216,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
       ...common,
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
-      // Rank 0 compares the identity of this rank's snapshots with its own, and the first batch differs by rank.
+      // Use rank 0's identity, which it compares with that of this rank's snapshots. The first batch differs by rank.
       identity: shared.identity ?? common.identity,
       history: shared.history,
       warnings: shared.warnings ?? [],
@@ -230,7 +230,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   };
 }
 
-/** Call it once the ranks are known to have the same number of shards. */
+/** Opens the saver and, for a sharded state, the shard group. The ranks must have agreed on the number of shards. */
 async function openStorage(
   attempt: Attempt,
   { group, build, saver, probed }: Parts,
@@ -266,7 +266,7 @@ async function broadcastState(
 ): Promise<TrainingState> {
   if (fetching.length === 0) return local;
   const { tensors, frozen = [], earlyStopping: _, ...counters } = local;
-  // Every rank can compute the optimizer slots of step 0.
+  // Optimizer slots are not sent at step 0, since every rank can compute them.
   const sent = replicated(step === 0 ? withoutSlots(allTensors(local)) : allTensors(local));
   const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
   if (fetching.includes(rank)) log.info(`fetching rank 0's state of step ${step}: the local state differs`);
@@ -296,7 +296,7 @@ interface ConnectResult {
 /** A communication backend, as in torch.distributed. */
 export interface Backend {
   readonly peerInfo: PeerInfo;
-  /** Whose memory the all-reduce reads. A GPU engine without NCCL reduces on the CPU. */
+  /** The device whose memory the all-reduce reads. A GPU engine without NCCL reduces on the CPU. */
   readonly device: 'cpu' | 'gpu';
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;

@@ -35,7 +35,7 @@ type ReadRange = (name: string, offset: number, bytes: number) => Promise<Uint8A
 /** S3 reads a range of this size over four connections. */
 const rangeBytes = 32 << 20;
 const maxManifestBytes = 4096;
-/** The rest of a volume is left to the checkpoints, without which the job fails. */
+/** Tokens may take this share of a volume's free space. The rest is left for checkpoints, which the job needs. */
 const maxShareOfFreeSpace = 0.1;
 /** How long the end of an attempt waits for a cancelled upload to remove its temporary file. */
 const cleanUpMs = 1000;
@@ -122,7 +122,7 @@ export class JobTokens {
     return (await this.#storage.stat(joinLocation(directory, manifestName))) !== undefined;
   }
 
-  /** Rank 0's search: in the directory of this job, and then in that of checkpoint.resumeFrom. */
+  /** On rank 0: looks for the tokens in this job's directory, and then in the directory of checkpoint.resumeFrom. */
   async #fetchFromStorage(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
     let directory = this.#directoryOf(id);
     if (!(await this.#isCommitted(directory))) {
@@ -170,7 +170,7 @@ export class JobTokens {
     return bytes.length === 0 ? undefined : tokenManifest.parse(JSON.parse(new TextDecoder().decode(bytes)));
   }
 
-  /** Without its manifest, a damaged copy is replaced by the next upload. */
+  /** Removes the manifest of a damaged copy, so that the next upload replaces the copy. */
   async #withdrawIfDamaged(id: string, error: unknown): Promise<void> {
     if (!(error instanceof DamagedError)) return;
     await this.#storage.remove(joinLocation(this.#directoryOf(id), manifestName)).catch(() => {});
@@ -201,7 +201,7 @@ export class JobTokens {
     this.#context.log.info(`stored ${formatBytes(totalBytes)} of tokens in ${directory}`);
   }
 
-  /** An absent file reads as an empty one, and so counts as damaged. */
+  /** Returns a reader for the files in `directory`. A missing file reads as empty, and so counts as damaged. */
   #readerOf(directory: string): ReadRange {
     return async (name, offset, bytes) => {
       const file = joinLocation(directory, name);

@@ -24,9 +24,9 @@ import { type Restored, refusal, resumeAdvice } from './restore.ts';
 import { exchangePieces, type PieceExchange } from './shard-group.ts';
 
 /*
- * The frozen weights that a checkpoint refers to are read only after that checkpoint has been chosen. So no fault of
- * the base model can make a job pass over a checkpoint. They never enter the state buffer: all ranks fill a staging
- * buffer, upload it, and repeat.
+ * The frozen weights that a checkpoint refers to are read only after that checkpoint has been chosen, so that a fault
+ * of the base model never makes a job skip a checkpoint. These weights never enter the state buffer: all ranks fill a
+ * staging buffer, upload it, and repeat.
  */
 
 interface Parts {
@@ -36,7 +36,7 @@ interface Parts {
   group: Group;
   retained: Retained;
   shards: PieceExchange | undefined;
-  /** That of NCCL. */
+  /** NCCL's broadcast. Undefined without NCCL. */
   broadcast: ComputeLink['broadcast'] | undefined;
   telemetry: { enter(phase: StartupPhase): void };
   onProgress: (progress: StartupProgress) => void;
@@ -69,7 +69,7 @@ export async function loadBaseModel(
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
-  // Ranks with another model would have other rounds. The rendezvous then says how they differ.
+  // Load only if all ranks have the same plan, or their rounds would differ. The rendezvous reports a mismatch.
   const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
   if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
   const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
@@ -85,8 +85,8 @@ async function awaitDownloads({ pretrained, telemetry }: Parts): Promise<void> {
 const progressIntervalMs = 1000;
 
 /**
- * False if one pod's files serve all ranks: because the job has a single copy of the frozen weights across its pods, or
- * because NCCL broadcasts them, which is faster than reading.
+ * Whether each pod reads the base model's files. One pod's files are enough if the job has a single copy of the frozen
+ * weights across its pods, or if NCCL broadcasts them, which is faster than reading.
  */
 export function readsBaseInEachPod(
   { layout }: Pick<BuildSummary, 'layout'>,
@@ -98,8 +98,8 @@ export function readsBaseInEachPod(
 }
 
 /**
- * On CPUs, a replicated weight counts as one of which each rank holds the only shard. So every weight reaches a rank in
- * the same way: it is read by the ranks of its copy, or by those of an earlier copy if its pod has no files.
+ * Loads the weights in rounds through a staging buffer. Each weight is read by the ranks that hold a copy of it, or by
+ * those of an earlier copy if their pod has no files. On CPUs, a replicated weight is treated as a single shard.
  */
 async function loadRounds(context: Context, parts: Parts, weights: readonly BaseWeight[]): Promise<void> {
   const { compute, broadcast, onProgress } = parts;
@@ -121,7 +121,7 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
     const { targets, receivers, allGather } = exchange;
     const shards = tensors.map((tensor) => ({ shard: wholeTensor, ...tensor }));
     for (const shard of shards) targets.set(shard.name, shard);
-    // No piece may arrive while a rank still uploads the previous round.
+    // Barrier: no piece may arrive while a rank still uploads the previous round.
     await allGather('base', '');
     const share = planReading(canRead, copyRanks)[rank];
     if (share) await compute.readBase({ state: { tensors: shards }, names, sharing: { ...share, receivers } });
@@ -146,8 +146,8 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
 }
 
 /**
- * By rank, whether its pod has the same files of the base model as rank 0. Files of the same sizes and times are those
- * of a shared volume or bucket. Any others are compared by their digests, which a download has already computed.
+ * Returns, for each rank, whether its pod has the same base model files as rank 0. Files with equal sizes and times are
+ * taken to be on a shared volume or bucket. Others are compared by digest, which a download has already computed.
  */
 async function findReaders({ config, log }: Context, { pretrained, group }: Parts): Promise<boolean[]> {
   const { rank, worldSize, processesPerWorker } = config;
@@ -197,7 +197,7 @@ export async function identifyBaseFiles(
   // A job that only evaluates a base model neither reads nor writes its digests.
   if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
   const { baseFiles, copiedFiles } = restored.identity ?? {};
-  // Once training has finished, only the export reads the files, and the export verifies them itself.
+  // Once training has finished, only the export reads the files, and it verifies them itself.
   if (restored.outcome !== undefined) return { baseFiles, copiedFiles };
   if (refersToBase) return { baseFiles: await checkBaseFiles(context, pretrained, restored) };
   return { copiedFiles: copiedFiles ?? (await pretrained.digestsOfCopies()) };
@@ -223,7 +223,7 @@ async function checkBaseFiles(
   throw refusal({ reason: 'BaseModelChanged', problem, undo }, job);
 }
 
-/** A model that cannot be opened fails the job for good, mostly before it has looked for a checkpoint. */
+/** Adds how to resume if the model cannot be opened. That failure is permanent, and usually precedes the restore. */
 export function withBaseModelAdvice(termination: Termination, { config: { reached, job } }: Context): Termination {
   if (termination.reason !== 'BadWeights' || !reached?.checkpointStep) return termination;
   const kept = `The checkpoint of step ${reached.checkpointStep} is kept`;

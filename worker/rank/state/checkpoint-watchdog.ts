@@ -22,7 +22,7 @@ export function overdueAfterMs(
   return 1000 * (timeoutSeconds / 4 + bytes / minBytesPerSecond);
 }
 
-/** Calls `onOverdue` if a write is late or the storage fails. Training does not wait for it, and would not notice. */
+/** Calls `onOverdue` if a write is late or the storage fails. Training runs on meanwhile, and would not notice. */
 export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdue: () => void): Promise<T> {
   const timer = setTimeout(onOverdue, limitMs);
   try {
@@ -40,18 +40,18 @@ export interface StopTimes {
   graceSeconds: number;
   stepSeconds: number;
   gradientAccumulationSteps: number;
-  /** Of the latest checkpoint, or 0. */
+  /** The duration of the latest checkpoint's write, or 0. */
   writeSeconds: number;
-  /** Between two checkpoints. */
+  /** The time between two checkpoints. */
   intervalSeconds: number;
 }
 
-/** Ranks agree on a step that none has reached, which is at most this far ahead. */
+/** How many steps a stop can take, since the ranks agree to stop at a step that none has reached. */
 const stepsUntilStop = 3;
-/** A job that loses less than this at a stop gets no warning. */
+/** No warning is given if a stop would lose less training time than this. */
 const maxLostSeconds = 1800;
 
-/** Says so if a preemption or a resize would end the job before its last checkpoint, and lose much training. */
+/** Returns a warning if the grace period is too short for a final checkpoint, and a stop would lose much training. */
 export function gracePeriodProblem(times: StopTimes): string | undefined {
   const { graceSeconds, stepSeconds, gradientAccumulationSteps, writeSeconds, intervalSeconds } = times;
   const stopSeconds = (stepsUntilStop + gradientAccumulationSteps - 1) * stepSeconds + writeSeconds;

@@ -13,7 +13,7 @@ import { checkpointDirectory } from './restore.ts';
 interface JobState {
   /** Whether the job starts from its initial weights. */
   isNew: boolean;
-  /** The model on the Hub that the newest checkpoint leaves its frozen weights to, if there is one. */
+  /** The base model on the Hub that the newest checkpoint refers to for its frozen weights, if any. */
   referenced?: ModelLocation | undefined;
 }
 
@@ -60,7 +60,7 @@ export class Downloads {
     return rank < processesPerWorker;
   }
 
-  /** Resolves once the downloads that have begun and that this pod needs have ended, even if they have failed. */
+  /** Resolves once the running downloads that this pod needs have succeeded or failed. */
   async settled(): Promise<void> {
     await this.#state.promise;
     if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
@@ -71,13 +71,13 @@ export class Downloads {
     if (this.#context.config.training.program.builtin !== undefined) void this.prefetchInitialWeights(location, kind);
   }
 
-  /** An error is left to the {@link fetch} that needs the files. */
+  /** Starts the download if a new job needs it in this pod. An error surfaces in the {@link fetch} that needs it. */
   async prefetchInitialWeights(location: ModelLocation, kind: WeightsKind): Promise<void> {
     const isNeeded = location.commit !== undefined && this.isInFirstPod && (await this.isNewJob().catch(() => false));
     if (isNeeded) void this.fetch(location, kind);
   }
 
-  /** Like {@link prefetchInitialWeights}, for frozen weights that checkpoints leave to the files. */
+  /** Like {@link prefetchInitialWeights}, for the base model that checkpoints refer to. */
   prefetchBaseModel(location: ModelLocation): void {
     if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
   }
@@ -92,7 +92,7 @@ export class Downloads {
     this.#isNeededByOtherPods = false;
   }
 
-  /** Resolves to the paths of the files. Throws ProgramError. */
+  /** Downloads the files once, and resolves to their paths. Throws ProgramError. */
   fetch({ name, commit }: ModelLocation, kind: WeightsKind): Promise<string[]> {
     const key = JSON.stringify([name, commit, kind]);
     if (this.#started.has(key)) return this.#started.get(key)!;

@@ -31,14 +31,14 @@ import type { Downloads } from './downloads.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
-/** Whether a rank without a checkpoint takes the replicated tensors from rank 0, which probably has other weights. */
+/** Whether a rank without a checkpoint expects rank 0's replicated tensors, since its own would probably differ. */
 export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
 
 /**
- * The files of a Hugging Face model. Those on the Hub are downloaded whole, so that they are verified and cached. The
- * main thread does so while the compute thread plans and compiles.
+ * The files of a Hugging Face model. Files on the Hub are downloaded whole, so that they are verified and cached. The
+ * main thread downloads them while the compute thread plans and compiles.
  */
 export class PretrainedFiles {
   readonly downloads: Downloads;
@@ -77,7 +77,7 @@ export class PretrainedFiles {
     if (!onlyEvaluates(config)) await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }
 
-  /** On rank 0: throws WorkerError if the model is an adapter that was trained on other weights than its base has. */
+  /** On rank 0: throws WorkerError if the model is an adapter whose base model has changed since it was trained. */
   async checkAdapterBase(): Promise<void> {
     const { name, adapter } = this.#weights?.source ?? {};
     const change = adapter?.baseFiles && baseFileChange(adapter.baseFiles, await this.digests());
@@ -94,7 +94,7 @@ export class PretrainedFiles {
     return this.#weights?.source;
   }
 
-  /** Whether a new job refers to the base model's files. It must not if its own export would replace them. */
+  /** Whether a new job refers to the base model's files. It must not if its export would overwrite those files. */
   get isReferenced(): boolean {
     if (this.#weights?.isReferenced !== true) return false;
     if (onlyEvaluates(this.#context.config)) return true;
@@ -156,7 +156,7 @@ export class PretrainedFiles {
     return files.flat();
   }
 
-  /** False if this rank cannot read one of the files, or if they have no weight that is sharded, as with LoRA. */
+  /** Whether this rank can help to read the files. It cannot if it lacks one, or if no weight in them is sharded. */
   canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;
@@ -203,7 +203,7 @@ interface CachedFile {
 /**
  * Fills `state` with random weights, or with the program's `initialWeights`, which rank 0 reads. If weights are
  * sharded, all ranks must call it concurrently, and those that can reach the source share the reading.
- * @param refersToBase see InitializeRequest. That of rank 0 counts.
+ * @param refersToBase see InitializeRequest. All ranks use rank 0's value.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
 export async function initializeWeights(
@@ -229,7 +229,7 @@ export async function initializeWeights(
   const initialWeights = { source, context: places, receivers: group?.receivers, share };
   const request = { state, initialWeights, refersToBase: ofRank0!.refersToBase };
   const { match } = (reads && (await compute.initialize(request))) || {};
-  // Until then, the other ranks still write to `state`.
+  // This is also a barrier: until all ranks reach it, the others may still write to `state`.
   const results = await allGather({ names: rank === 0 ? match?.names : undefined });
   if (!reads) {
     const own = { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) };
@@ -269,7 +269,7 @@ function logMatch({ config, log }: Context, match: Initialized['match']): MatchS
   return match;
 }
 
-/** False if the source is on a volume that this pod does not mount. A name that is no file may be on the Hub. */
+/** False if the source is on a volume that this pod does not mount. A bare name may be on the Hub, so it counts. */
 function canReach(source: string, programFolder: string, { isRemote }: ReadingGroup): boolean {
   if (jobIn(source) !== undefined) return !isRemote;
   if (source.startsWith('file:')) return existsSync(new URL(source));

@@ -6,13 +6,14 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /**
- * The storage with the job's timeout. After SIGTERM, it waits for at least the pod's grace period. Unless the job sets
- * a timeout, it outlasts an outage of S3, since an exit would give up the node and the steps since the last checkpoint.
+ * The storage with the job's timeout, which after SIGTERM is at least the pod's grace period. Unless the job sets a
+ * timeout, requests wait out an S3 outage, since an exit would give up the node and all unsaved steps.
  */
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Peers notice a broken pod network. A worker without peers tells that from an outage by the operator's polls.
+  // Wait out an outage only if the pod's own network works. Peers would notice a broken network, and a worker without
+  // peers relies on the operator's polls.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({
@@ -33,7 +34,7 @@ export function reachesStorage(directory: string): Promise<boolean> {
   return probeStorage.stat(joinLocation(directory, 'probe')).then(() => true, isRefusal);
 }
 
-/** The default is that of Kubernetes. The limit is that of setTimeout. */
+/** The pod's grace period, 30 s by default as in Kubernetes, capped at the longest delay that setTimeout accepts. */
 export function gracePeriodMs({ gracePeriodSeconds = 30 }: Context['config']): number {
   return Math.min(1000 * gracePeriodSeconds, 2 ** 31 - 1);
 }

@@ -15,7 +15,7 @@ interface SearchResult {
   kind: 'result';
   /** Undefined if training starts from the initial state. */
   step: number | undefined;
-  /** The state comes from another job, so all ranks save it immediately. */
+  /** Set if the state comes from another job. All ranks then save it immediately. */
   savesNow: boolean;
   isFrozenStored: boolean;
 }
@@ -45,7 +45,7 @@ export async function restoreWithPeers(
     context,
     {
       ...requirements,
-      // Of a replicated state, only rank 0 reads the program's initialWeights.
+      // If the state is replicated, only rank 0 reads the program's initialWeights.
       ...(context.config.rank === 0 && {
         initialize: (refersToBase: boolean) =>
           Promise.all([initialize(refersToBase), shards && runOnPeers(shards, { kind: 'initialize', refersToBase })]),
@@ -83,7 +83,7 @@ async function followSearch(
       task.kind === 'initialize'
         ? void (await initialize(task.refersToBase))
         : await runShardTask(task, buffer, files, peers);
-    // The results of a thousand ranks must fit one control message.
+    // Truncated, because the results of a thousand ranks must fit in one control message.
     await allGather('restore', result?.slice(0, 500) ?? '');
   }
 }

@@ -42,11 +42,11 @@ export interface Restored {
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Names the checkpoint or snapshot that has `state`, for the user. */
   resumedFrom?: string | undefined;
-  /** Of the attempt that produced `state`. */
+  /** The identity of the attempt that produced `state`. */
   identity?: JobIdentity | undefined;
   /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
   storedFrozen?: readonly string[] | undefined;
-  /** The names of the frozen weights that the checkpoint leaves to the base model, and that `state` still lacks. */
+  /** The names of the frozen weights that `state` still lacks, because the checkpoint refers to the base model. */
   referenced?: readonly string[] | undefined;
   /** The history stored in the checkpoint. */
   history?: History | undefined;
@@ -139,7 +139,9 @@ export function checkResumable(
 export const resumeAdvice = (job: string, undo: string) =>
   `To resume, delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
 
-/** The failure is permanent, so the message explains how a new job can resume. */
+/**
+ * Builds the error for a refused resume. The failure is permanent, so the message explains how a new job can resume.
+ */
 export function refusal(
   { reason, problem, undo }: { reason: string; problem: string; undo: string },
   job: string,
@@ -239,7 +241,7 @@ function configurationError(problem: { reason: string; message: string }): Worke
 export interface Resumed {
   state: TrainingState;
   history: History | undefined;
-  /** Of this attempt. */
+  /** The warnings that this attempt has raised. */
   warnings: Warning[];
 }
 
@@ -252,7 +254,7 @@ export function withDuration(identity: JobIdentity, start: TrainingState, steps:
 }
 
 /**
- * Applies {@link planResume} to a state that it does not refuse, and reports the progress that is lost.
+ * Adapts a restored state as {@link planResume} says, and warns of lost progress. The resume must have been accepted.
  * @param steps the last step of this job
  */
 export function applyResume(
@@ -287,8 +289,8 @@ export function applyResume(
 }
 
 /**
- * A resume continues the counters, the schedule and DPO's reference, which a second stage must not.
- * @param checkpoint of a job that may not have finished
+ * Explains how to start a new stage. A resume would wrongly continue the counters, the schedule and DPO's reference.
+ * @param checkpoint a file to start from, for a job that may not have finished
  */
 function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
@@ -297,7 +299,7 @@ function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: strin
   return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }
 
-/** Repeating the steps since the last checkpoint is normal, and shown in the job's goodput. */
+/** Warns if the job resumes before its last checkpoint or from step 0. Repeating steps since a checkpoint is normal. */
 function lostSteps({ reached, checkpoint }: Context['config'], { state: { step }, skipped }: Restored): Warning[] {
   const checkpointStep = Math.max(reached?.checkpointStep ?? 0, skipped?.step ?? 0);
   const lastStep = step === 0 ? Math.max(checkpointStep, reached?.step ?? 0) : checkpointStep;
@@ -320,12 +322,12 @@ export function withEarlier(warnings: readonly Warning[], earlier: readonly Repo
   return [...warnings, ...earlier.filter(({ reason }) => !warnings.some((each) => each.reason === reason))];
 }
 
-/** Commits by `owner/name@revision`. They become paths in the Hub cache. */
+/** Commits by `owner/name@revision`. They are checked strictly, because they become paths in the Hub cache. */
 const commitsSchema = z.record(z.string(), z.string().regex(/^\w{40,64}$/));
 
 /**
- * Rank 0's record of the job's Hub commits, in revisions.json next to its checkpoints. A job with checkpoint.resumeFrom
- * inherits it. The result throws StorageError.
+ * Opens rank 0's record of the job's Hub commits, in revisions.json next to its checkpoints. A job with
+ * checkpoint.resumeFrom inherits the record. The returned function throws StorageError.
  */
 export function openPinnedRevisions(context: Context): PinRevision {
   const storage = jobStorage(context);

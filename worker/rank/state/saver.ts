@@ -30,10 +30,10 @@ import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Observes each write. A late best model counts too, since it delays the checkpoints. */
+  /** Observes the write of each checkpoint, and of each best model, since a slow one delays the checkpoints. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
-  /** Called with the bytes of a checkpoint or best model that this rank has written, unless they are few. */
+  /** Called with the bytes of a checkpoint or best model that this rank has written. Not called for a small state. */
   onProgress?: OnProgress;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
@@ -58,7 +58,7 @@ interface Writing extends WriteOptions {
 
 export interface FrozenWeights {
   tensors: readonly StateTensor[];
-  /** The others, which stay in the files of the base model. */
+  /** The frozen weights that checkpoints do not store, because they stay in the files of the base model. */
   referenced?: readonly TensorSpec[];
   /** The digests of `tensors`, once this attempt has read them from the job's directory, or written them to it. */
   stored?: readonly string[] | undefined;
@@ -77,7 +77,7 @@ export class Saver {
   #next: Progress | undefined;
   /** Pending best model. It is written before the checkpoint that refers to it. */
   #best: Progress | undefined;
-  /** The stored best model may still refer to the frozen weights of another job. */
+  /** Set while the stored best model may still refer to the frozen weights of another job. */
   #hasInheritedBest = false;
   #model: SavedModel | undefined;
   #identity: JobIdentity | undefined;
@@ -124,7 +124,7 @@ export class Saver {
     this.#identity = identity;
   }
 
-  /** Copies the best model of the job that this one resumes from, unless it has its own. Throws StorageError. */
+  /** Copies the best model of the job that this one resumes from, unless this job has one. Throws StorageError. */
   async inheritBest(job: { directory: string; jobUid: string }, onProgress?: OnProgress): Promise<void> {
     const { storage } = this.#options;
     this.#hasInheritedBest = true;
@@ -132,7 +132,7 @@ export class Saver {
     if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later }, onProgress);
   }
 
-  /** For a job that does not continue an earlier one of its name. */
+  /** Warns if this job will replace the model of an earlier job with the same name, which it does not continue. */
   async warnOfEarlierModel(job: JobName): Promise<Warning[]> {
     const files = await this.#options.storage.list(this.#modelPath(job)).catch(() => []);
     const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job, or continue it with checkpoint.resumeFrom: ${job.name}`;
@@ -140,8 +140,8 @@ export class Saver {
   }
 
   /**
-   * After the final checkpoint, leaves only the files that the job's status describes, since an export takes the
-   * highest step and the stored best model. Throws StorageError.
+   * Call after the final checkpoint. Removes later checkpoints and stale best models, so that an export, which takes
+   * the highest step and the stored best model, matches the job's status. Throws StorageError.
    * @param savesBest whether validation stores each best model
    * @returns a warning if the stored best model is not the one in `history`
    */
@@ -159,7 +159,7 @@ export class Saver {
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
-      // The other ranks have left by now.
+      // The other ranks have exited, so a sharded best model is copied from the final checkpoint.
       if (this.#writers !== undefined) await copyBest(this.#saved!.file, { ...this.#options, later: this.#later });
       else await this.#writeBest({ state, history });
       return undefined;
@@ -200,7 +200,7 @@ export class Saver {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen, referenced = [] } = this.#frozen;
-    // The best model may be that of an earlier job, which had the base model in another place.
+    // Name the base model's current location: the best model may be from an earlier job, which had it elsewhere.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
     const needsBaseModel = referenced.length > 0 || this.#identity?.copiedFiles !== undefined;
     const isInFiles = needsBaseModel || hasShardedWeights({ ...state, frozen });
@@ -208,7 +208,7 @@ export class Saver {
       ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
       : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
-    // An earlier job of this name may have left one. It goes first, so that it is never next to this job's model.
+    // Remove the best/ of an earlier job with this name first, so that it never appears next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {
       await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
         throw storageError(bestPath, 'remove the best model of an earlier job', cause);
@@ -306,7 +306,7 @@ export class Saver {
         files.write(file, async function* () {
           for await (const chunk of chunksOf(content)) {
             yield chunk;
-            // Headers and retries are not in the total.
+            // Capped, because the total does not include headers and retries.
             progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
             onProgress({ ...progress });
           }
@@ -327,9 +327,9 @@ export class Saver {
     history: History | undefined,
     { jobUid, storage, writers }: Writing,
   ): Promise<Uint8Array[] | undefined> {
-    // The other ranks may not have received their replicated tensors yet.
+    // Only rank 0 checks the replicated tensors, since the other ranks may not have received them yet.
     const variables = withoutSlots(state.tensors).filter(({ shard }) => shard || !writers?.rank);
-    // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
+    // Name the last non-finite weight. It is nearest to the cause, since backward spreads NaN to earlier layers.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
     const { tensors: frozen, referenced } = this.#frozen;

@@ -30,12 +30,12 @@ import type { TransferCounter } from './transfer-counter.ts';
 export interface ShardGroup extends ShardWriters {
   /** checkpoint.directory, as rank 0 resolves it. */
   directory: string;
-  /** This rank reaches `directory` only through rank 0. */
+  /** Set if this rank reaches `directory` only through rank 0. */
   isRemote?: boolean;
   receivers: PieceReceivers;
-  /** For the main thread. */
+  /** Sends pieces to other ranks from the main thread. */
   peers: Peers;
-  /** Where the pieces that arrive are placed, by name. At first, the tensors of the state buffer. */
+  /** The tensors that receive incoming pieces, by name. Initially, these are the tensors of the state buffer. */
   targets: Map<string, HostTensor>;
 }
 
@@ -45,7 +45,7 @@ interface ShardOptions {
   group: Group;
   retained: Retained;
   sharding: ShardingKind;
-  /** Also counts what other ranks read through this one. */
+  /** Counts the checkpoint bytes read, including those that other ranks read through this rank. */
   reading: TransferCounter;
   onFailure: (error: unknown) => void;
   /** The result of {@link requireSharedStorage}, if it was called. */
@@ -75,7 +75,10 @@ export async function openShardGroup(
   };
 }
 
-/** Finds out where the other ranks accept pieces, and places and forwards theirs. They send none before a barrier. */
+/**
+ * Exchanges addresses with the other ranks, and starts to store and forward the pieces that they send. Ranks must pass
+ * a barrier before they send any.
+ */
 export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
   { group, retained }: Pick<ShardOptions, 'group' | 'retained'>,
@@ -101,7 +104,7 @@ export async function exchangePieces(
   return { allGather: (channel, value) => group.member.allGather(channel, value), receivers, peers, targets };
 }
 
-/** Ranks that do not see the storage of rank 0 go through it, which is too slow for a model that needs `Full`. */
+/** Opens the shard files. A rank that lacks rank 0's storage goes through rank 0, except with `Full` (too slow). */
 async function openFiles(
   context: Context,
   { group, retained, reading, onFailure, probed, sharding }: ShardOptions,
@@ -125,7 +128,7 @@ async function openFiles(
     onFailure(new WorkerError({ class: 'peerLost', reason: 'PeerLost', message, blamedRank: 0 }));
   });
   open.defer(() => remote.close());
-  // checkpoint.resumeFrom may be in S3.
+  // Files in S3, as from checkpoint.resumeFrom, are accessed directly.
   const at = (file: string): FileAccess => (isS3(file) ? storage : remote);
   const files: FileAccess = {
     stat: (file) => at(file).stat(file),
@@ -140,7 +143,7 @@ function notShared({ directory, remoteRanks }: Probed): string {
 }
 
 /**
- * For `Full`. All ranks must call it concurrently.
+ * Checks that all ranks share rank 0's storage, as `Full` sharding requires. All ranks must call it concurrently.
  * @throws WorkerError on rank 0 unless all ranks see its storage; StorageError
  */
 export async function requireSharedStorage(context: Context, member: Group['member']): Promise<Probed> {
@@ -150,7 +153,7 @@ export async function requireSharedStorage(context: Context, member: Group['memb
   throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
 }
 
-/** Rank 0 writes a random token. A rank shares its volume if it reads that token at the same path, and can write. */
+/** Finds the ranks that lack rank 0's volume: those that cannot read its random token at the same path, or write. */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const own = checkpointDirectory(context);

@@ -2,8 +2,8 @@ import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { smallStateBytes } from '../../checkpoint/state-buffer.ts';
 
 /**
- * Counts the bytes of a state that pass through a rank during startup. For a large model, that can take longer than
- * limits.startupSeconds, which starts again with each report.
+ * Counts and reports the state bytes that pass through a rank during startup. Each report restarts the timeout
+ * limits.startupSeconds, which the transfer of a large model could otherwise exceed.
  */
 export class TransferCounter {
   totalBytes: number;

@@ -148,7 +148,7 @@ type Sample = number | undefined;
 type Samples = Readonly<Record<string, Sample>>;
 
 /**
- * A metric that is read at scrape time, and is absent while it is undefined. It is a counter if its name says so.
+ * A metric that is read at scrape time, and is absent while undefined. It is a counter if its name ends in `_total`.
  * @param label if set, `read` returns the samples by the value of this label
  */
 function scraped(name: string, help: string, read: () => Sample | Samples, label?: string): Metric {

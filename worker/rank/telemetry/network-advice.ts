@@ -15,7 +15,7 @@ interface Agreed {
   constants: LinkConstants;
 }
 
-/** Says so if `memory.sharding: Auto` would have chosen otherwise at the measured bandwidth. */
+/** Returns advice if `memory.sharding: Auto` would have chosen another strategy at the measured bandwidth. */
 export function bandwidthAdvice(
   { rivalry }: Pick<BuildSummary, 'rivalry'>,
   { plan, constants }: Agreed,
@@ -34,7 +34,7 @@ export function bandwidthAdvice(
   );
 }
 
-/** See {@link networkAdvice}. It follows from the measured link and the compute times of the recorded steps. */
+/** Returns {@link networkAdvice} for the measured link and the compute times of the recorded steps. */
 export function waitingAdvice(
   { operations, engine }: Pick<BuildSummary, 'operations' | 'engine'>,
   { plan, constants }: Agreed,
@@ -42,7 +42,7 @@ export function waitingAdvice(
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
 ): string | undefined {
   const measured = withMeasuredTimes(operations, steps);
-  // The link may have been slow only while it was calibrated.
+  // Give no advice unless the last step really waited, since the link may have been slow only during calibration.
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';

@@ -30,7 +30,7 @@ export class PhaseTracker {
     this.#sinceMs = nowMs;
   }
 
-  /** The search for a plan compiles its result, but a compilation during a validation is part of that. */
+  /** Ends the planning phase. A later compilation, as during a validation, counts toward the phase that it is in. */
   compilationStarted(): void {
     if (this.#phase === 'planning') this.enter('compiling');
   }
@@ -39,7 +39,7 @@ export class PhaseTracker {
     this.enter(this.#hasStepped ? 'training' : 'firstStep');
   }
 
-  /** The report of a step may follow the start of its validation. */
+  /** Only the first call has an effect, since a later step may be reported after its validation has begun. */
   stepEnded(): void {
     if (this.#hasStepped) return;
     this.enter('training');

@@ -51,9 +51,9 @@ export interface Run {
   exposedSeconds: number;
   straggler?: Straggler | undefined;
   network?: Network;
-  /** Of all ranks. Set on rank 0 only. */
+  /** The warnings of all ranks. Set on rank 0 only. */
   warnings?: ReportedWarning[];
-  /** Those about resuming, which later attempts repeat. */
+  /** The warnings about resuming, which later attempts repeat. */
   resumeWarnings?: ReportedWarning[];
   /** Curves since step 0, across restarts. */
   spans: readonly Span[];
@@ -134,7 +134,7 @@ function gradientPlan(plan: AllReducePlan): AllReducePlan {
   return { ...plan, buckets: recordedBuckets(plan.buckets) };
 }
 
-/** Adds what the measured link and the recorded steps say about the job's settings. */
+/** Adds advice on the job's settings, based on the measured link and the recorded steps. */
 export function withAdvice(run: Run, communication: Pick<WorkerConfig['communication'], 'algorithm'>): Run {
   const { built, agreed, network, timeline } = run;
   if (built === undefined || agreed === undefined || network === undefined || run.rank > 0) return run;
@@ -185,8 +185,8 @@ export function stepSeconds(run: Run): number | undefined {
 }
 
 /**
- * The steps that are left at the recent step time, with the pauses for validation and checkpoints that steps have had
- * so far. It falls while a step runs, until that is overdue. Undefined before the first step and after the last.
+ * Estimates the time left from the recent step time and the mean pause for validation and checkpoints. The estimate
+ * counts down during a step, until the step is overdue. Undefined before the first step and after the last.
  */
 export function remainingSeconds(run: Run, nowMs: number): number | undefined {
   const { period, trained, step, totalSteps } = run;
@@ -235,12 +235,12 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
   };
 }
 
-/** The parameters of a user's program are left out, since they may hold secrets. */
+/** The settings to show in reports. The parameters of a user's program are left out, since they may hold secrets. */
 function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record<string, string>> = {}) {
   const { program, parameters, precision, seed } = training;
   const given = { ...(program.builtin !== undefined && { program: program.builtin, ...parameters }), precision, seed };
   const shown = (value: unknown) => redactUrls(typeof value === 'string' ? value : JSON.stringify(value));
-  // The model card parses the sources of the data, of which there are at most 32.
+  // The data sources are not cut, because the model card parses them. There are at most 32 of them.
   const cut = (name: string, text: string) =>
     name === 'data' || name === 'validationData' ? text : text.slice(0, 500);
   const entries = Object.entries(given).flatMap(([name, value]) =>
@@ -346,7 +346,7 @@ export function finalReport(
   };
 }
 
-/** A prompt may be a whole document, and the final report is one line of the log. */
+/** Prompts and completions are cut to this length, because the final report is one line of the log. */
 const maxShownCharacters = 300;
 
 function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 'completions'> {
@@ -379,7 +379,7 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   };
 }
 
-/** JSON has no NaN. */
+/** Drops the metrics that are not finite, which JSON cannot represent. */
 export function withFiniteMetrics<T extends Pick<ValidationResult, 'metrics'>>(result: T): T {
   return {
     ...result,

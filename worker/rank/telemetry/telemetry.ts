@@ -79,7 +79,7 @@ interface RestoredRun {
   initialWeights?: MatchSummary | undefined;
 }
 
-/** After so many steps of an attempt, their time is known well enough to check the grace period. */
+/** After this many steps of an attempt, the step time is known well enough to check the grace period. */
 const stepsUntilTimed = 5;
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
@@ -99,7 +99,7 @@ export class Telemetry {
   #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
-  /** The steps whose mean loss over all ranks has not arrived yet. That takes up to two heartbeats. */
+  /** The steps whose mean loss over all ranks has not arrived yet, which takes up to two heartbeats. */
   readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
@@ -165,7 +165,7 @@ export class Telemetry {
     if (rank !== undefined) this.#lostPeer = { rank, message };
   }
 
-  /** Tells the operator whom this worker cannot reach, and logs that if it lasts. */
+  /** Records for the operator which peers this worker cannot reach, and logs a warning if the problem lasts. */
   recordReachability(reachability: Reachability | undefined): void {
     const { clock, log } = this.#context;
     const warnAtMs = this.#unreached?.warnAtMs ?? clock() + times.warnAfterMs;
@@ -183,7 +183,7 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
     const { directory } = config.checkpoint;
-    // The operator always polls rank 0, but other ranks only while something is amiss.
+    // The operator polls other ranks only during a problem, but rank 0 always, so rank 0 probes only in an outage.
     const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
     const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
@@ -240,12 +240,12 @@ export class Telemetry {
     if (!this.#ready) this.#preparation = { ...preparation, ...(loading && { loading }) };
   }
 
-  /** Undefined once the checkpoint has been written. */
+  /** Records the progress of a checkpoint's write. `progress` is undefined once the write has ended. */
   saving(progress: WorkerReport['saving']): void {
     this.#saving = progress;
   }
 
-  /** Logs every tenth of a transfer. */
+  /** Records the progress of a transfer, and logs it every 10 %. */
   downloading(progress: Transfer): void {
     const { bytes, totalBytes } = progress;
     const tenths = (of: Transfer | undefined) =>
@@ -370,7 +370,7 @@ export class Telemetry {
     const { rank, recent, built, totalSteps: steps, warnings = [] } = this.#run;
     const hasWarned = warnings.some(({ reason }) => reason === 'ShortGracePeriod');
     if (rank > 0 || hasWarned || recent.length < stepsUntilTimed) return;
-    // The first step also loads its kernels.
+    // Skip the first step, which also loads the kernels.
     const seconds = stepSeconds({ ...this.#run, recent: recent.slice(1) })!;
     const { everySteps, everySeconds = Infinity } = config.checkpoint;
     const message = gracePeriodProblem({

@@ -22,7 +22,7 @@ export interface TensorBoardOptions {
   onFailure: (message: string) => void;
 }
 
-/** TensorBoard downsamples curves to 1,000 points, so logging more would only slow it down. */
+/** The most steps that are logged. TensorBoard downsamples curves to 1,000 points, so more would only slow it down. */
 const maxPoints = 10_000;
 
 /**
@@ -54,7 +54,7 @@ export class TensorBoardRun {
   }
 
   validated({ step, metrics }: ValidationResult): void {
-    // A resumed run validates its starting step again.
+    // Start at the resumed step, and not after it, because a resumed run validates that step again.
     this.#validation ??= this.#open('validation', this.#options.step);
     this.#validation.append(scalarsEvent({ step, values: metrics }, this.#options.now()));
   }
