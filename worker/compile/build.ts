@@ -41,7 +41,7 @@ import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
-import type { BuildSummary, Rivalry } from './summary.ts';
+import type { BuildSummary, ShardingComparison } from './summary.ts';
 import type { ModelledUpdate } from './update-operations.ts';
 
 export interface BuildRequest extends PlannerOptions {
@@ -59,7 +59,7 @@ export interface BuildRequest extends PlannerOptions {
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
   /** Shares the result of the search between ranks and attempts. See `choosePlan`. */
-  choices?: ExecutableStore;
+  planCache?: ExecutableStore;
   /** Called before planning and compiling, which take much longer. */
   onTraced?: (traced: TracedTraining) => void;
 }
@@ -120,7 +120,7 @@ export interface CompiledTraining {
   /** Set if the plan has a pool on a GPU. */
   memoryAccount: MemoryAccount | undefined;
   /** Set on rank 0 only. */
-  rivalry: Rivalry | undefined;
+  shardingComparison: ShardingComparison | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
@@ -165,14 +165,14 @@ export async function planTraining(
   const initializers = stateInitializers(training, optimizer);
   const model = { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) };
   request.onTraced?.({ initializers, model });
-  const chosen = await choosePlan(planner, request.choices);
+  const chosen = await choosePlan(planner, request.planCache);
   const {
     globalNormBytes,
     evaluation,
-    notes,
-    note,
+    segmentNotes,
+    searchNote,
     estimate,
-    rival,
+    alternative,
     isStored,
     peakBytes: _,
     computations: _compiled,
@@ -180,15 +180,17 @@ export async function planTraining(
     ...planned
   } = chosen;
   const { machine, estimator } = planner;
-  const hasRival = estimate !== undefined && rival !== undefined && (request.rank ?? 0) === 0;
-  const contender = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
+  const hasAlternative = estimate !== undefined && alternative !== undefined && (request.rank ?? 0) === 0;
+  const compared = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
   return {
     ...planned,
     machine,
     memoryAccount: poolBytes === undefined ? undefined : memoryAccountOf(planner, chosen, poolBytes),
-    rivalry: hasRival ? { machine, chosen: await contender(estimate), rival: await contender(rival) } : undefined,
+    shardingComparison: hasAlternative
+      ? { machine, chosen: await compared(estimate), alternative: await compared(alternative) }
+      : undefined,
     optimizer,
     optimizerCosts: optimizerCosts({
       optimizer,
@@ -201,8 +203,8 @@ export async function planTraining(
     ignoredSettings: planner.ignoredSettings,
     notes: [
       ...describeLora(described.model),
-      ...(notes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...notes]),
-      ...(note === undefined ? [] : [note]),
+      ...(segmentNotes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...segmentNotes]),
+      ...(searchNote === undefined ? [] : [searchNote]),
       ...(isStored ? ['built the plan of rank 0 or of an earlier attempt, without searching'] : []),
     ],
     initializers,
@@ -292,7 +294,7 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     stepWork: stepWork(graph, request.engine.allReduce?.device, training.machine.precision),
     datasetSize: training.data.samples,
     operations: training.update.operations,
-    rivalry: training.rivalry,
+    shardingComparison: training.shardingComparison,
     work: estimateLayerCosts(graph, 1),
     allReducesEveryStep:
       (optimizer.gradientAccumulationSteps ?? 1) === 1 &&

@@ -20,9 +20,9 @@ interface Choice {
   reservedForBytes: number;
   autotuningBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
-  note?: string | undefined;
+  searchNote?: string | undefined;
   /** The strategy that `Auto` might prefer at another bandwidth. */
-  rival?: Candidate | undefined;
+  alternative?: Candidate | undefined;
   /** The estimate of `strategy`. Unset if there was nothing to choose from. */
   estimate?: Candidate | undefined;
 }
@@ -116,8 +116,9 @@ async function searchAndCompile(
     strategy: chosen.strategy,
     reservedForBytes: estimatedBytes,
     autotuningBytes,
-    note: chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
-    rival: worldSize > ranksPerPod ? await search.rivalOf(chosen.strategy, budgetBytes) : undefined,
+    searchNote:
+      chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
+    alternative: worldSize > ranksPerPod ? await search.alternativeTo(chosen.strategy, budgetBytes) : undefined,
     estimate: chosen,
   };
   return { plan, choice, poolBytes };

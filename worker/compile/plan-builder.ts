@@ -75,7 +75,7 @@ export class PlanBuilder {
     this.request.onCompile?.(step.sharding);
     const nodes = [...step.nodes, ...(ordered?.graph.nodes ?? [])];
     const computations = compiler ? nodes.map(computationOf) : [];
-    const notes = await compiler?.compile(computations, this.request.compilation ?? {});
+    const segmentNotes = await compiler?.compile(computations, this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;
     const { countGraph, isSingleMean } = this.traces.training;
@@ -98,7 +98,7 @@ export class PlanBuilder {
       globalNormBytes,
       peakBytes: peakBytes({ plan, device, validation: evaluation && { evaluation } }),
       computations,
-      notes,
+      segmentNotes,
     };
   }
 

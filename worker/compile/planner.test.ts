@@ -220,14 +220,14 @@ describe('Planner', function () {
       const estimatedBytes = peakBytes(await inPool(2 ** 33));
       const underestimated: PlanTarget = { ...gpu, bytesOf: (graph) => (node) => gpu.bytesOf(graph)(node) + 2 ** 20 };
       const entries = new Map<string, Uint8Array>();
-      const choices = {
+      const planCache = {
         get: async (key: string) => entries.get(key),
         put: async (key: string, value: Uint8Array) => void entries.set(key, value),
       };
       const eventsOfRank = async (poolBytes: number) => {
         const events: (number | 'compile')[] = [];
         const reservePool = (bytes: number) => events.push(bytes) && poolBytes;
-        const options = { choices, reservePool, onCompile: () => void events.push('compile') };
+        const options = { planCache, reservePool, onCompile: () => void events.push('compile') };
         const { memoryAccount } = await inPool(poolBytes, options, underestimated);
         assert.partialDeepStrictEqual(memoryAccount, { poolBytes, collectiveBytes: weightBytes });
         return { events, compiledBytes: memoryAccount!.peakBytes };
@@ -241,13 +241,13 @@ describe('Planner', function () {
 
     it('leaves room to autotune the largest op, also with a stored plan', async () => {
       const entries = new Map<string, Uint8Array>();
-      const choices = {
+      const planCache = {
         get: async (key: string) => entries.get(key),
         put: async (key: string, value: Uint8Array) => void entries.set(key, value),
       };
       const asked: unknown[] = [];
       const reservePool = (_: number, autotuningBytes?: number) => asked.push(autotuningBytes) && 2 ** 33;
-      for (const _ of ['searched', 'stored']) await inPool(2 ** 33, { choices, reservePool });
+      for (const _ of ['searched', 'stored']) await inPool(2 ** 33, { planCache, reservePool });
       // The input and two copies of the output, the weight, four pairs of red zones, and the workspace.
       const expected = 4 * (3 * fixed.batchSize * units + units ** 2) + 4 * 2 ** 24 + 2 ** 30;
       assert.deepEqual(asked, [expected, expected]);
@@ -313,13 +313,13 @@ describe('Planner', function () {
 
   it('builds a stored choice without searching, unless the machine has changed', async () => {
     const entries = new Map<string, Uint8Array>();
-    const choices = {
+    const planCache = {
       get: async (key: string) => entries.get(key),
       put: async (key: string, entry: Uint8Array) => void entries.set(key, entry),
     };
     const attempt = async (options: Partial<BuildRequest>) => {
       let estimates = 0;
-      const { plan: planned, notes } = await plan({ ...options, choices, onEstimate: () => (estimates += 1) });
+      const { plan: planned, notes } = await plan({ ...options, planCache, onEstimate: () => (estimates += 1) });
       return { planned, notes: notes.filter((note) => !note.endsWith('without searching')), searches: estimates > 0 };
     };
     const budgetBytes = await smallestBytes({ sharding: 'Optimizer' });

@@ -51,7 +51,7 @@ export interface BuildSummary {
   /** See `ModelledUpdate`. */
   operations: readonly Operation[];
   /** Set on rank 0 only. */
-  rivalry?: Rivalry | undefined;
+  shardingComparison?: ShardingComparison | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
   /** Index 0 holds the name of layer 1. Rank 0 only. */
@@ -74,14 +74,14 @@ export interface BuildSummary {
 }
 
 /** The data for telling whether `memory.sharding: Auto` would choose another strategy on another link. */
-export interface Rivalry {
+export interface ShardingComparison {
   machine: Machine;
-  chosen: Contender;
+  chosen: ComparedPlan;
   /** The best sharded strategy if `chosen` is unsharded, and vice versa. */
-  rival: Contender;
+  alternative: ComparedPlan;
 }
 
-export interface Contender {
+export interface ComparedPlan {
   candidate: Candidate;
   terms: readonly WeightedUpdate[];
 }

@@ -95,7 +95,7 @@ export class ShardingSearch {
   }
 
   /** The best sharded candidate if the given strategy is unsharded, and vice versa. Undefined if it does not fit. */
-  async rivalOf({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
+  async alternativeTo({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
     const isUnsharded = sharding === 'None';
     const other = this.#options.find(({ space }) => space.sharding.includes('None') !== isUnsharded);
     if (other === undefined || other.stateBytes > budgetBytes) return undefined;

@@ -207,7 +207,7 @@ class Compute {
         const { initializers } = this.#traced!;
         this.#post({ kind: 'layout', layout: stateLayout({ initializers, sharding }, config) });
       },
-      choices: this.#store,
+      planCache: this.#store,
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
     });

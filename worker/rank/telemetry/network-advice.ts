@@ -6,7 +6,7 @@ import { secondsIn } from '../../communication/timeline/delay-breakdown.ts';
 import { type RecordedStep, withMeasuredTimes } from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import { isBetter } from '../../compile/budget/estimate.ts';
-import type { BuildSummary, Contender } from '../../compile/summary.ts';
+import type { BuildSummary, ComparedPlan } from '../../compile/summary.ts';
 import { remediesOf, timeOfUpdate } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
 
@@ -17,19 +17,19 @@ interface Agreed {
 
 /** Returns advice if `memory.sharding: Auto` would have chosen another strategy at the measured bandwidth. */
 export function bandwidthAdvice(
-  { rivalry }: Pick<BuildSummary, 'rivalry'>,
+  { shardingComparison }: Pick<BuildSummary, 'shardingComparison'>,
   { plan, constants }: Agreed,
 ): string | undefined {
-  if (rivalry === undefined) return undefined;
+  if (shardingComparison === undefined) return undefined;
   const bitsPerSecond = nodeBitsPerSecond(constants, plan);
-  const machine = { ...rivalry.machine, link: { ...rivalry.machine.link, bitsPerSecond } };
-  const onMeasuredLink = ({ candidate, terms }: Contender) => ({ ...candidate, ...timeOfUpdate(terms, machine) });
-  const chosen = onMeasuredLink(rivalry.chosen);
-  const rival = onMeasuredLink(rivalry.rival);
-  if (!isBetter(rival, chosen, machine)) return undefined;
+  const machine = { ...shardingComparison.machine, link: { ...shardingComparison.machine.link, bitsPerSecond } };
+  const onMeasuredLink = ({ candidate, terms }: ComparedPlan) => ({ ...candidate, ...timeOfUpdate(terms, machine) });
+  const chosen = onMeasuredLink(shardingComparison.chosen);
+  const other = onMeasuredLink(shardingComparison.alternative);
+  if (!isBetter(other, chosen, machine)) return undefined;
   const rate = formatBitRate(bitsPerSecond);
   return (
-    `At the measured ${rate} per node, memory.sharding: Auto would choose ${rival.strategy.sharding} instead of ` +
+    `At the measured ${rate} per node, memory.sharding: Auto would choose ${other.strategy.sharding} instead of ` +
     `${chosen.strategy.sharding}; set communication.bandwidth: ${rate.replace(' ', '')}.`
   );
 }
